@@ -135,7 +135,7 @@ class TopologyActor:
         running = self._running
         running.servers.inventory.set_write_state(key, time.monotonic(), is_writable=is_writable)
         running.gateways.changed()
-        await running.servers.store_sync.save_memberships()
+        await running.servers.store_sync.save_cluster_records()
 
     async def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
         """Record or withdraw the evidence that no witness could connect to a master, and analyse again."""

@@ -154,7 +154,7 @@ class RunningTopology:
         self._periodic.spawn(self._poll_undecided())
         self._periodic.spawn(servers.store_sync.identify(servers.now()))
         self._periodic.spawn(servers.update_deposed())
-        self._periodic.spawn(servers.store_sync.save_memberships())
+        self._periodic.spawn(servers.store_sync.save_cluster_records())
 
     async def _report_masters(self) -> None:
         if self._masters.update_readers(self.servers.now(), self.settings):

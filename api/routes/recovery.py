@@ -309,7 +309,7 @@ async def _paused_former_cluster(call: Call, key: InstanceKey) -> Cluster | None
     paused = {switch.cluster_id for switch in await call.node.store.registrations.recoveries_off(utc_now())}
     for cluster in call.topology.clusters:
         master = call.topology.instances.get(cluster.master_key) if cluster.id in paused - {""} else None
-        member = master.membership.member(key) if master is not None else None
+        member = master.cluster_record.member(key) if master is not None else None
         if member is not None and not member.has_left and key not in cluster.instance_keys:
             return cluster
     return None

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 from services.analysis.facts import Facts
 from services.analysis.policy import AnalysisPolicy
+from services.cluster_record.record import ClusterKind
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.records.cluster_record import ClusterKind
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.planning.external_sources import source_names, why_not_movable
@@ -52,7 +52,7 @@ def external_channel_warning(facts: Facts, policy: AnalysisPolicy) -> str:
     if master.is_standby and not master.external_channels:
         return (
             f"the standby master {master.key} has lost its channel to "
-            f"{source_names(master.membership.external_channels)}: set it up again, or make the cluster "
+            f"{source_names(master.cluster_record.external_channels)}: set it up again, or make the cluster "
             f"writable with `orchestray -c promote-standby -i {master.key}`"
         )
     return "; ".join(filter(None, (*_channel_problems(facts, policy), why_not_movable(master))))
@@ -60,7 +60,7 @@ def external_channel_warning(facts: Facts, policy: AnalysisPolicy) -> str:
 
 def _channel_problems(facts: Facts, policy: AnalysisPolicy) -> Iterator[str]:
     master = facts.instance
-    record, key = master.membership, master.key
+    record, key = master.cluster_record, master.key
     if record.external_channels and record.kind is ClusterKind.STANDBY and not master.read_only:
         yield (
             f"the standby master {key} has restarted writable: run `orchestray -c set-read-only -i {key}`, "

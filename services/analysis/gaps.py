@@ -28,6 +28,7 @@ from services.analysis.stranded_servers import (
     rebuild_prerequisite,
 )
 from services.analysis.structure import lacks_gtid
+from services.cluster_record.lost_data import describe_data_loss, is_second_writer
 from services.model.durability_policy import UNMANAGED, is_master_in_service
 from services.model.instance import Instance
 from services.model.rejoin_state import rebuild_advice, rejoin_advice
@@ -35,7 +36,6 @@ from services.model.topology.aliases import REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.planning.fitness import closed_warning
-from services.planning.lost_data import describe_data_loss, is_second_writer
 
 __all__ = ["collect_warnings", "second_writer_warning"]
 
@@ -177,7 +177,7 @@ def second_writer_warning(master: Instance, topology: Topology) -> str:
     """Warn about members that accept writes alongside a master that was made writable in their absence."""
     if master.read_only:
         return ""
-    members = ((member, topology.instances.get(member.key)) for member in master.membership.members)
+    members = ((member, topology.instances.get(member.key)) for member in master.cluster_record.members)
     return "; ".join(
         _second_writer_advice(server, master)
         for member, server in members

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+from services.cluster_record.lost_data import parse_gtids_for, shares_history, transactions_on
+from services.cluster_record.record import Role
 from services.model.instance import Instance
-from services.model.records.cluster_record import Role
 from services.model.topology.tree import Topology
-from services.planning.lost_data import parse_gtids_for, shares_history, transactions_on
 
 __all__ = ["continuation_advice"]
 
 
 def continuation_advice(master: Instance, topology: Topology) -> str:
     """Name the next command that makes the most complete member the master, or return "" if there is none."""
-    record = master.membership
+    record = master.cluster_record
     if topology.replicas_of(master.key):
         return ""
     known = (topology.instances.get(member.key) for member in record.members if not member.has_left)
@@ -39,7 +39,7 @@ def _completeness(server: Instance, master: Instance) -> tuple[int, bool, int]:
 
 
 def _may_continue(server: Instance, master: Instance) -> bool:
-    record = master.membership
+    record = master.cluster_record
     member, source = record.member(server.key), record.member(server.master_key)
     is_left_behind = server.master_key.is_detached or (source is not None and source.role is Role.MASTER)
     is_unfit = server.has_incomplete_copy or server.has_replication_filters

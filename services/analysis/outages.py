@@ -5,14 +5,14 @@ from __future__ import annotations
 from services.analysis.facts import Facts
 from services.analysis.restored_masters import check_write_gate, is_upstream_of_recorded_master
 from services.analysis.stranded_servers import broken_replicas_advice
+from services.cluster_record.lost_data import is_recorded_server
+from services.cluster_record.record import Role, WriteState
+from services.cluster_record.write_gate import WriteReason
 from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance, ThreadState
-from services.model.records.cluster_record import Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
-from services.planning.lost_data import is_recorded_server
-from services.planning.write_gate import WriteReason
 
 __all__ = ["outage_advice", "read_only_ring_warning", "unfinished_promotion_warning"]
 
@@ -23,7 +23,7 @@ def outage_advice(facts: Facts, topology: Topology) -> str:
     if master.is_downtimed and master.downtime_reason == REBUILDING:
         return ""  # its data is incomplete
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
-    is_promoted = master.membership.writes is WriteState.WRITABLE  # its downtime has not ended yet
+    is_promoted = master.cluster_record.writes is WriteState.WRITABLE  # its downtime has not ended yet
     is_lost = is_lost and not is_promoted and not is_upstream_of_recorded_master(master, topology)
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
         return _read_only_advice(master, topology)
@@ -46,14 +46,14 @@ def outage_advice(facts: Facts, topology: Topology) -> str:
 
 def _master_of_former_cluster(server: Instance, topology: Topology) -> Instance | None:
     """Return the master of the cluster that a detached replica came from, if it is still in service."""
-    own = server.membership.member(server.key)
+    own = server.cluster_record.member(server.key)
     if own is None or own.role is not Role.REPLICA:
         return None
     for cluster in topology.clusters:
         master = topology.instances.get(cluster.master_key)
         if master is None or master.key == server.key or not master.is_last_check_valid:
             continue
-        if (not master.read_only or master.durability.is_held) and master.membership.member(server.key):
+        if (not master.read_only or master.durability.is_held) and master.cluster_record.member(server.key):
             return master
     return None
 
@@ -64,11 +64,11 @@ def _master_of_replaced_member(server: Instance, topology: Topology) -> Instance
         return None
     for cluster in topology.clusters:
         master = topology.instances.get(cluster.master_key)
-        member = master.membership.member(server.key) if master is not None else None
+        member = master.cluster_record.member(server.key) if master is not None else None
         if master is None or member is None or member.role is not Role.REPLICA or master.key == server.key:
             continue
         is_in_service = master.is_last_check_valid and (not master.read_only or is_pending_writable(master))
-        if is_in_service and not is_recorded_server(server, member, master.membership):
+        if is_in_service and not is_recorded_server(server, member, master.cluster_record):
             return master
     return None
 
@@ -97,7 +97,7 @@ def _read_only_advice(master: Instance, topology: Topology) -> str:
 
 def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
     """Warn about a recorded master that has a replication channel to the server that it replaced."""
-    record = server.membership
+    record = server.cluster_record
     if record.master != server.key or not server.is_replica or not server.is_last_check_valid:
         return ""
     cluster, reset = topology.cluster_of(server.key), f"`orchestray -c reset-replica -i {server.key}`"

@@ -18,11 +18,11 @@ from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, match_p
 from services.analysis.restored_masters import with_write_gate
 from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import advice_for, structure_problems_of
+from services.cluster_record.record import WriteState
 from services.model.coordinates import BinlogCoordinates
 from services.model.fast_pickle import fast_pickle
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import WriteState
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
@@ -228,7 +228,7 @@ def _is_unpolled(instance: Instance, topology: Topology) -> bool:
 
 
 def _can_skip_analysis(facts: Facts) -> bool:
-    record = facts.instance.membership
+    record = facts.instance.cluster_record
     if facts.is_read_only_master and (record.writes is WriteState.WRITABLE or len(record.members) > 1):
         return False  # a master that started or was promoted read-only is an outage even without replicas
     if any(member.is_unconfirmed for member in record.members):

@@ -7,18 +7,18 @@ from dataclasses import replace
 from services.analysis.codes import AnalysisCode, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import NO_PROBLEM, Problem
-from services.model.instance import Instance
-from services.model.records.cluster_record import Role
-from services.model.rejoin_state import rebuild_command
-from services.model.topology.tree import Topology
-from services.planning.cluster_record_updates import stray_members
-from services.planning.lost_data import (
+from services.cluster_record.lost_data import (
     describe_data_loss,
     parse_gtids_for,
     replicas_with_lost_data,
     transactions_on,
 )
-from services.planning.write_gate import Verdict, WriteReason, write_gate
+from services.cluster_record.record import Role
+from services.cluster_record.updates import stray_members
+from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.model.instance import Instance
+from services.model.rejoin_state import rebuild_command
+from services.model.topology.tree import Topology
 
 __all__ = ["check_write_gate", "is_upstream_of_recorded_master", "lost_data_warning", "with_write_gate"]
 
@@ -31,18 +31,18 @@ _LOST_DATA = Problem(
 )
 
 
-def check_write_gate(claim: WriteReason, master: Instance, topology: Topology) -> Verdict:
+def check_write_gate(reason: WriteReason, master: Instance, topology: Topology) -> Verdict:
     cluster = topology.cluster_of(master.key)
     servers = (
         (*topology.instances_of(cluster), *stray_members(cluster, topology)) if cluster is not None else ()
     )
-    return write_gate(claim, master, master, servers)
+    return write_gate(reason, master, master, servers)
 
 
 def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Problem:
     """Treat a master that has lost data as dead, and do not offer a repair that the write gate refuses."""
     master = facts.instance
-    own = master.membership.member(master.key)
+    own = master.cluster_record.member(master.key)
     if not facts.is_reachable_master or not master.read_only:
         return problem
     if own is None and not is_upstream_of_recorded_master(master, topology):
@@ -59,7 +59,7 @@ def is_upstream_of_recorded_master(root: Instance, topology: Topology) -> bool:
     """Return whether the recorded master replicates from this root, as after a restore of an old backup."""
     cluster = topology.cluster_of(root.key)
     servers = topology.instances_of(cluster) if cluster is not None else ()
-    return any(server.key == server.membership.master != root.key for server in servers)
+    return any(server.key == server.cluster_record.master != root.key for server in servers)
 
 
 def _describe_loss(facts: Facts) -> str:
@@ -71,7 +71,7 @@ def _describe_loss(facts: Facts) -> str:
     if not loss:
         return ""
     executed, recorded = (
-        parse_gtids_for(master, text) for text in (master.executed, master.membership.gtid_set)
+        parse_gtids_for(master, text) for text in (master.executed, master.cluster_record.gtid_set)
     )
     held = [transactions_on(replica, master) for replica in facts.replicas if replica.is_last_check_valid]
     wanted = recorded - executed
@@ -81,7 +81,7 @@ def _describe_loss(facts: Facts) -> str:
 def lost_data_warning(facts: Facts) -> str:
     """Warn about a master that accepts writes although it has lost transactions that its replicas have."""
     master = facts.instance
-    ahead, are_all = replicas_with_lost_data(master.membership)
+    ahead, are_all = replicas_with_lost_data(master.cluster_record)
     if not ahead or not facts.is_valid or master.read_only:
         return ""
     names = ", ".join(str(member.key) for member in ahead)

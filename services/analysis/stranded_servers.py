@@ -5,10 +5,20 @@ from __future__ import annotations
 from services.analysis.facts import Facts
 from services.analysis.lone_dead_masters import continuation_advice
 from services.analysis.restored_masters import check_write_gate
+from services.cluster_record.lost_data import (
+    describe_data_loss,
+    is_recorded_server,
+    parse_gtids_for,
+    replicas_with_lost_data,
+    transactions_on,
+)
+from services.cluster_record.record import History, Member, Role
+from services.cluster_record.reused_gtids import why_cannot_catch_up
+from services.cluster_record.write_gate import WriteReason
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
 from services.model.gtid_text import format_gtids
+from services.model.holdings import exclude_originated_on
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.records.cluster_record import History, Member, Role
 from services.model.records.durability_record import Protection
 from services.model.rejoin_state import (
     copy_completion_commands,
@@ -26,16 +36,6 @@ from services.model.rejoin_state import (
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
-from services.planning.holdings import exclude_originated_on
-from services.planning.lost_data import (
-    describe_data_loss,
-    is_recorded_server,
-    parse_gtids_for,
-    replicas_with_lost_data,
-    transactions_on,
-)
-from services.planning.reused_gtids import why_cannot_catch_up
-from services.planning.write_gate import WriteReason
 
 __all__ = [
     "broken_replicas_advice",
@@ -122,7 +122,7 @@ def _failed_rebuild_warning(server: Instance, topology: Topology) -> str:
     if not is_rebuilding and not server.has_incomplete_copy:
         return ""
     key, master = server.key, master_of(server, topology)
-    has_members = topology.replicas_of(key) or len(server.membership.members) > 1
+    has_members = topology.replicas_of(key) or len(server.cluster_record.members) > 1
     if master is None or master.key != key or not has_members:
         first = rebuild_prerequisite(server, master, topology) if master and master.key != key else ""
         return unfinished_rebuild_advice(server) + first if is_rebuilding else ""
@@ -176,7 +176,7 @@ def detached_members_warning(facts: Facts, topology: Topology, policy: Durabilit
     needs_replica = policy.is_managed or has_lossless_settings(master)
     takes_writes = facts.is_valid and not master.read_only
     texts = []
-    for member in master.membership.members:
+    for member in master.cluster_record.members:
         former = topology.instances.get(member.key)
         is_wanted = needs_replica or (takes_writes and not member.has_left)
         if former is None or member.key == master.key or member.role is Role.GROUP_MEMBER or not is_wanted:
@@ -196,7 +196,7 @@ def _detached_member_advice(former: Instance, member: Member, master: Instance, 
     key = former.key
     if former.downtime_reason == REBUILDING:
         return unfinished_rebuild_advice(former) + rebuild_prerequisite(former, master, topology)
-    if not is_recorded_server(former, member, master.membership):
+    if not is_recorded_server(former, member, master.cluster_record):
         rebuild = rebuild_advice(former, master) + rebuild_prerequisite(former, master, topology)
         return f"the former replica {key} has a new identity; if it is empty, {rebuild}"
     return f"{key} has no source; {_rejoin_advice(former, master, topology)}"
@@ -208,7 +208,7 @@ def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> st
         return f"{why}: compare their data, or clone {key} from {master.key}"
     rebuild = rebuild_advice(server) + rebuild_prerequisite(server, master, topology)
     if why := _why_not_rejoin(server, master):
-        is_ahead = any(member.key == key for member in replicas_with_lost_data(master.membership)[0])
+        is_ahead = any(member.key == key for member in replicas_with_lost_data(master.cluster_record)[0])
         choice = f"only if you want to keep the current data of {master.key}, " * is_ahead
         return f"{why}: {choice}{rebuild}"
     start = f"`orchestray -c start-replica -i {key}`"
@@ -231,7 +231,7 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
         extra = exclude_originated_on(extra, master, ())  # the server may have been polled after the master
     if extra := extra | reused_gtids(server, master):
         return f"{server.key} has {format_gtids(extra)}, which {master.key} lacks"
-    if (member := master.membership.member(server.key)) and member.history is History.DIVERGED:
+    if (member := master.cluster_record.member(server.key)) and member.history is History.DIVERGED:
         return f"{server.key} has transactions that {master.key} lost in a restore"
     if needs_purged_logs(server, master):
         return f"{server.key} needs binary logs that {master.key} has purged"

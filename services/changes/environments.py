@@ -13,6 +13,7 @@ from services.changes.environment import ClusterStore, Environment, Journal
 from services.changes.sessions import Sessions
 from services.changes.step_errors import RecoveryInterruptedError
 from services.changes.wait_reports import WaitReporter
+from services.cluster_record.write_gate import WriteReason, write_gate
 from services.config import EffectiveSettings
 from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
@@ -21,7 +22,6 @@ from services.model.records.recoveries import OPERATION, DeposedMaster, JournalE
 from services.model.request_errors import NodeError
 from services.mysql.session import Mandate
 from services.planning.operations.kinds import kind_of
-from services.planning.write_gate import WriteReason, write_gate
 from services.policies.polling import login
 from services.policies.recovery import timing
 from services.store.errors import MasterChangedError
@@ -61,7 +61,7 @@ def dry_run_environment(settings: EffectiveSettings, mandate: Mandate) -> Enviro
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _StoredCluster:
+class _ClusterInStore:
     store: Store
     observer: ChangeObserver
     journal: Journal
@@ -170,7 +170,7 @@ class Environments:
             recovery_uid=recovery.uid,
             sessions=Sessions(base.login, mandate, base.timing),
             journal=journal,
-            cluster=_StoredCluster(
+            cluster=_ClusterInStore(
                 store=self.store,
                 observer=self.observer,
                 journal=journal,

@@ -38,13 +38,13 @@ from services.changes.journal.store_journal import StoreJournal
 from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by
 from services.changes.results import ChangeResult
 from services.changes.step_errors import ExecutionError
+from services.cluster_record.lost_data import describe_data_loss, master_before_data_loss
 from services.config import EffectiveSettings, Settings, settings_for
 from services.host.times import seconds_until, utc_now
 from services.integrations.publish.hook_context import HookContext
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase, Recovery
 from services.mysql.session import Mandate, MandateOverError
-from services.planning.lost_data import describe_data_loss, master_before_data_loss
 from services.policies.recovery import hook_policy
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
 from services.store.store import Store

@@ -11,6 +11,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.runner import ChangeRunner
 from services.changes.saved_transactions import SavedTransactions, SaveError, TransactionSaver, report_saved
 from services.changes.steps.replication_account import ReplicationAccount
+from services.cluster_record.reused_gtids import orphaned_transactions, purged_on
 from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
 from services.healing.lost_servers import Loss, read_proof
 from services.host.times import seconds_until, utc_now
@@ -53,7 +54,6 @@ from services.planning.rejoin.delete_gate import (
 )
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import extra_transactions, without_relay_log
-from services.planning.reused_gtids import orphaned_transactions, purged_on
 from services.policies.polling import login
 
 __all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "RebuildPausedError", "UnclonableError"]
@@ -338,7 +338,7 @@ class Deletions:
         )
         (server, master), facts = _target_and_master(deletion, view), evidence.facts
         is_related = shares_origin(facts, server, master)
-        member = master.membership.member(server.key)
+        member = master.cluster_record.member(server.key)
         is_member = facts.server.name in (
             facts.recorded and facts.recorded.name,
             member and member.server_uuid,

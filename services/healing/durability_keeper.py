@@ -8,6 +8,7 @@ from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.reasons import observe_only_reason
+from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
 from services.model.durability_policy import is_pending_writable
 from services.model.keys import InstanceKey
@@ -17,7 +18,6 @@ from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
-from services.planning.write_gate import WriteReason, write_gate
 from services.policies.analysis import durability_policy
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered

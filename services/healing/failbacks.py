@@ -30,7 +30,7 @@ async def confirm_failback(
         servers = {server.key: server for server in view.instances}
         if has_failed_back(servers, deposed, successor):
             return servers[successor]
-        members = servers[successor].membership.members if successor in servers else ()
+        members = servers[successor].cluster_record.members if successor in servers else ()
         keys = {successor, *(member.key for member in members)} - {deposed}
         known = [servers[key] for key in keys if key in servers]
         # A member in another cluster is missing from the view until it is asked for.

@@ -10,17 +10,17 @@ from dataclasses import dataclass, replace
 from services.changes.cluster_view import FreshViews
 from services.changes.journal.explanation import read_last_decision
 from services.changes.steps.relay_logs import executed_on, parse_set
+from services.cluster_record.lost_data import is_recorded_server
+from services.cluster_record.stored_format import decode_record
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Membership
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, JournalPhase
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.failover.frozen_cluster import FrozenCluster
-from services.planning.lost_data import is_recorded_server
 from services.planning.rejoin.delete_evidence import has_restarted_since, why_commits_not_blocked
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -101,10 +101,10 @@ async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
         if server.downtime_reason != LOST_IN_RECOVERY or master == server.key:
             return None
         return Loss(cluster_id=server.cluster_id, master=master)
-    for cluster_id, text in (await store.memberships.load()).items():
+    for cluster_id, text in (await store.cluster_records.load()).items():
         if masters.get(cluster_id, server.key) != server.key and server.key.hostname in text:
             with suppress(ValueError):
-                record = Membership.from_json(text)
+                record = decode_record(text)
                 if (member := record.member(server.key)) and is_recorded_server(server, member, record):
                     return Loss(cluster_id=cluster_id, master=masters[cluster_id])
     return None

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from services.cluster_record.record import WriteState
 from services.model.instance import Instance, ThreadState
-from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, Protection
+from services.model.server_runs import is_same_run
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.merging import has_lossless_settings
 
@@ -89,7 +90,7 @@ def is_unprotected(master: Instance) -> bool:
 
 def has_restarted(master: Instance) -> bool:
     """Return whether the master has restarted since it was recorded as writable, allowing 1 s of jitter."""
-    return abs(master.started_at - master.durability.started_at) > 1
+    return not is_same_run(master.started_at, master.durability.started_at)
 
 
 def is_excluded_from_automation(server: Instance) -> bool:
@@ -102,7 +103,7 @@ def is_pending_writable(master: Instance) -> bool:
     if not master.read_only or master.durability == NO_RECORD:
         return False
     return master.durability.is_held or (
-        master.membership.writes is WriteState.WRITABLE and has_restarted(master)
+        master.cluster_record.writes is WriteState.WRITABLE and has_restarted(master)
     )
 
 

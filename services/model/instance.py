@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 
+from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterKind, ClusterRecord, WriteState
 from services.model.abilities import Feature
 from services.model.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, ThreadState
 from services.model.commit_wait import CommitWait
@@ -16,7 +17,6 @@ from services.model.external_channel import ExternalChannel
 from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.master_settings import SettingValues
-from services.model.records.cluster_record import NO_MEMBERSHIP, ClusterKind, Membership, WriteState
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.reported_replica import DumpThread, ReportedReplica
@@ -261,7 +261,7 @@ class Instance:
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD
-    membership: Membership = NO_MEMBERSHIP
+    cluster_record: ClusterRecord = NO_CLUSTER_RECORD
     """The cluster record, if this server is the master of its cluster."""
 
     # derived for a snapshot
@@ -346,7 +346,7 @@ class Instance:
     @property
     def is_standby(self) -> bool:
         """Return whether the server is a master that is read-only on purpose, with an external source."""
-        record = self.membership
+        record = self.cluster_record
         if not self.read_only or self.is_replica or not (self.external_channels or record.external_channels):
             return False
         return record.kind is ClusterKind.STANDBY or not (

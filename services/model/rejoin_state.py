@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from services.cluster_record.record import Role
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
-from services.model.records.cluster_record import Role
 from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
@@ -67,7 +67,7 @@ def missing_on_successor(held: TransactionSet, server_id: int, theirs: Transacti
 
 def reused_gtids(server: Instance, master: Instance) -> TransactionSet:
     """Return the GTIDs recorded as identifying different transactions on the server and on the master."""
-    member = master.membership.member(server.key)
+    member = master.cluster_record.member(server.key)
     text = member.orphaned_gtids if member is not None and member.are_gtids_reused else ""
     return parse_gtids(text, mariadb=master.is_mariadb)
 
@@ -196,8 +196,8 @@ def written_with_id_of(server: Instance, master: Instance) -> TransactionSet:
     if master.is_mariadb:
         executed = MariadbGtidSet.parse(master.executed)
         return executed - executed.without([server.server_id])
-    uuids = master.membership.uuids_of(server.server_id)
-    if server.server_uuid not in dict(master.membership.writers):  # perhaps a master before discovery
+    uuids = master.cluster_record.uuids_of(server.server_id)
+    if server.server_uuid not in dict(master.cluster_record.writers):  # perhaps a master before discovery
         uuids.append(server.server_uuid)
     if not any(uuid and uuid in master.executed_gtid_set for uuid in uuids):
         return GtidSet.EMPTY
@@ -231,7 +231,7 @@ def _lacks_own_transactions(server: Instance, master: Instance) -> bool:
 
 def is_restored_master(server: Instance, master: Instance) -> bool:
     """Return whether a former master has lost transactions, and has not replicated since."""
-    member = master.membership.member(server.key)
+    member = master.cluster_record.member(server.key)
     return member is not None and member.role is Role.MASTER and member.was_restored
 
 

@@ -16,6 +16,7 @@ from operator import attrgetter
 
 import structlog
 
+from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -34,8 +35,7 @@ from services.monitoring.external_changes import (
     tree_origin,
 )
 from services.monitoring.inventory import Inventory
-from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -50,7 +50,7 @@ _log = structlog.get_logger(__name__)
 class StoredClusters:
     """Cluster records read from the store. ``promotions`` is the promotion count when the read began."""
 
-    records: tuple[ClusterRecord, ...]
+    records: tuple[StoredCluster, ...]
     deposed: tuple[DeposedMaster, ...]
     promotions: int
 
@@ -83,7 +83,7 @@ class ClusterIdentities:
         self._inventory = inventory
         self._event = event
         self._save_polls = save_polls
-        self._records: dict[str, ClusterRecord] = {}
+        self._records: dict[str, StoredCluster] = {}
         self._deposed: tuple[DeposedMaster, ...] = ()
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
@@ -180,7 +180,7 @@ class ClusterIdentities:
         if former is not None and tree_origin(topology, root) is Origin.FAILOVER:
             await self._record_failover(former.id, topology.instances[former.master_key], root.key)
         else:
-            record = ClusterRecord(id=secrets.token_hex(16), master_key=root.key)
+            record = StoredCluster(id=secrets.token_hex(16), master_key=root.key)
             self._records[record.id] = await self._store.clusters.create(record)
 
     async def _record_failover(self, cluster_id: str, old: Instance, master: InstanceKey) -> None:
@@ -251,7 +251,7 @@ class ClusterIdentities:
 
     async def _record_external_changes(self, topology: Topology) -> None:
         await self._record_imported_failovers(topology)
-        for cluster_id in list(self._inventory.memberships.pending_cluster_ids):
+        for cluster_id in list(self._inventory.cluster_records.pending_cluster_ids):
             await self._record_manual_promotion(cluster_id, topology)
         await self._end_deposals(topology)
         for record in self._superseded_records():
@@ -280,7 +280,7 @@ class ClusterIdentities:
         A detached replica has a cluster of its own. If that cluster claimed the master that the replica
         follows now, the old master would never be deposed. So the other cluster's first polls are awaited.
         """
-        for other_id, membership in list(self._inventory.memberships.records.items()):
+        for other_id, membership in list(self._inventory.cluster_records.records.items()):
             if other_id == cluster_id or membership.member(master) is None:
                 continue
             other = topology.cluster_of(membership.master)
@@ -346,10 +346,10 @@ class ClusterIdentities:
             if record is not None and has_rejoined(topology, record.master_key, old.key):
                 await self._change_master(record, new.key)
 
-    def _find_by_master(self, master: InstanceKey) -> ClusterRecord | None:
+    def _find_by_master(self, master: InstanceKey) -> StoredCluster | None:
         return next((record for record in self._records.values() if record.master_key == master), None)
 
-    async def _replace_master(self, record: ClusterRecord, old: Instance, new: Instance) -> None:
+    async def _replace_master(self, record: StoredCluster, old: Instance, new: Instance) -> None:
         own = self._find_by_master(new.key)
         inherited = [deposed for deposed in self._deposed if own is not None and deposed.cluster_id == own.id]
         if own is not None:
@@ -363,7 +363,7 @@ class ClusterIdentities:
                 self._deposed = (*self._deposed, deposed)
         self._publish()
 
-    def _superseded_records(self) -> list[ClusterRecord]:
+    def _superseded_records(self) -> list[StoredCluster]:
         """Return the records whose master joined another cluster as a replica and was promoted there."""
         latest = {
             deposed.cluster_id: deposed.deposed_at
@@ -375,7 +375,7 @@ class ClusterIdentities:
         current = {record.master_key: record for record in ordered}
         return [record for record in ordered if current[record.master_key] is not record]
 
-    def _has_merged(self, record: ClusterRecord, topology: Topology) -> bool:
+    def _has_merged(self, record: StoredCluster, topology: Topology) -> bool:
         """Return whether the record is obsolete because its master is a leaf replica in another cluster.
 
         Such a record would claim the other cluster if the server were promoted or deposed there. A record
@@ -412,7 +412,7 @@ class ClusterIdentities:
             entry = AuditEntry(at=utc_now(), type="end-downtime", instance=master, message=message)
             await self._store.registrations.end_downtime(master, entry)
 
-    async def _change_master(self, record: ClusterRecord, master: InstanceKey) -> None:
+    async def _change_master(self, record: StoredCluster, master: InstanceKey) -> None:
         now = utc_now()
         await self._save_polls()
         if not await self._store.clusters.change_master(
@@ -435,7 +435,7 @@ class ClusterIdentities:
         """Apply an already stored promotion in memory, without waiting for the next synchronization."""
         self._promotions += 1
         self._recovered_at[cluster_id] = math.inf
-        record = self._records.get(cluster_id) or ClusterRecord(id=cluster_id, master_key=failed)
+        record = self._records.get(cluster_id) or StoredCluster(id=cluster_id, master_key=failed)
         self._records[cluster_id] = replace(record, master_key=successor)
         if failed not in self.deposed_keys:
             deposed = DeposedMaster(
@@ -474,7 +474,7 @@ class ClusterIdentities:
             self._deposed = tuple(other for other in self._deposed if other != deposed)
         self._publish()
 
-    async def _forget(self, record: ClusterRecord, why: str) -> None:
+    async def _forget(self, record: StoredCluster, why: str) -> None:
         await self._store.clusters.forget(record.id)
         await self._aliases.forget(record.id)
         self._promotions += 1  # keeps a read that is in progress from restoring the record

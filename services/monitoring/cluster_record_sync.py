@@ -7,12 +7,12 @@ from itertools import islice
 
 import structlog
 
-from services.model.records.cluster_record import Membership
-from services.monitoring.cluster_record_tracker import MembershipTracker
+from services.cluster_record.stored_format import decode_record, encode_record
+from services.monitoring.cluster_record_tracker import ClusterRecordTracker
+from services.store.cluster_records import ClusterRecordStore
 from services.store.errors import StoreError, StoreNotUpgradedError
-from services.store.memberships import MembershipStore
 
-__all__ = ["MembershipSync"]
+__all__ = ["ClusterRecordSync"]
 
 _RECORDS_PER_WRITE = 100
 _CHARACTERS_PER_WRITE = 200_000  # a raft entry has a size limit
@@ -20,8 +20,8 @@ _CHARACTERS_PER_WRITE = 200_000  # a raft entry has a size limit
 _log = structlog.get_logger(__name__)
 
 
-class MembershipSync:
-    def __init__(self, store: MembershipStore, tracker: MembershipTracker) -> None:
+class ClusterRecordSync:
+    def __init__(self, store: ClusterRecordStore, tracker: ClusterRecordTracker) -> None:
         self._store, self._tracker = store, tracker
         self._stored: dict[str, int] = {}  # hash of each record's JSON, as last read or written
         self._is_current = False
@@ -36,7 +36,7 @@ class MembershipSync:
                 if self._stored.get(cluster_id) != hash(text):
                     self._stored[cluster_id] = hash(text)
                     try:
-                        self._tracker.adopt(cluster_id, Membership.from_json(text))
+                        self._tracker.adopt(cluster_id, decode_record(text))
                     except ValueError as error:  # the next polls rebuild the record
                         _log.warning("a cluster record is unreadable", cluster=cluster_id, reason=str(error))
             self._is_current = acts
@@ -55,7 +55,10 @@ class MembershipSync:
                 batch, size = {}, 0
                 for cluster_id in islice(tracker.unsaved, _RECORDS_PER_WRITE):
                     if size < _CHARACTERS_PER_WRITE:
-                        batch[cluster_id] = tracker.records[cluster_id], tracker.records[cluster_id].to_json()
+                        batch[cluster_id] = (
+                            tracker.records[cluster_id],
+                            encode_record(tracker.records[cluster_id]),
+                        )
                         size += len(batch[cluster_id][1])
                 if batch:
                     await self._store.put([(cluster_id, text) for cluster_id, (_, text) in batch.items()])

@@ -5,41 +5,41 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 
-from services.model.cluster import ClusterIdentity
-from services.model.instance import Instance
-from services.model.instance_fields import with_fields
-from services.model.keys import InstanceKey
-from services.model.records.cluster_record import NO_MEMBERSHIP, Membership, Role
-from services.model.topology.deadlines import Deadlines
-from services.model.topology.tree import Topology
-from services.monitoring.known_instances import KnownInstances
-from services.planning.cluster_record_updates import (
-    Pending,
-    mark_restored,
-    update_cluster_record,
-    with_commanded_state,
-)
-from services.planning.lost_data import (
+from services.cluster_record.lost_data import (
     has_lost_transactions,
     has_only_dropped_extra,
     may_be_in_errant_reset,
     was_reloaded,
 )
+from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterRecord, Role
+from services.cluster_record.updates import (
+    Pending,
+    mark_restored,
+    update_cluster_record,
+    with_commanded_state,
+)
+from services.model.cluster import ClusterIdentity
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
+from services.model.topology.deadlines import Deadlines
+from services.model.topology.tree import Topology
+from services.monitoring.known_instances import KnownInstances
 
-__all__ = ["MembershipTracker"]
+__all__ = ["ClusterRecordTracker"]
 
 _GTID_SECONDS = 60.0
 """The interval for recording a writable master's GTID set. It is also recorded when writes stop."""
 _PENDING_SECONDS = 0.9
 
 
-class MembershipTracker:
+class ClusterRecordTracker:
     """Maintains each cluster record and attaches it to the master. ``unsaved`` holds the changed ids."""
 
     def __init__(
         self, known: KnownInstances, identities: Callable[[], Mapping[str, ClusterIdentity]]
     ) -> None:
-        self.records: dict[str, Membership] = {}
+        self.records: dict[str, ClusterRecord] = {}
         self.unsaved: dict[str, None] = {}  # ordered by oldest change
         self.backlog: dict[str, bool] = {}
         """The ids of the clusters that await an update, each with whether its GTID set is due."""
@@ -94,7 +94,7 @@ class MembershipTracker:
                 self._put(cluster_id, replace(record, members=members))
                 self.unsaved[cluster_id] = None
 
-    def adopt(self, cluster_id: str, record: Membership) -> None:
+    def adopt(self, cluster_id: str, record: ClusterRecord) -> None:
         """Load a record that was stored by an earlier run or by another node."""
         self._put(cluster_id, record)
         self.unsaved.pop(cluster_id, None)
@@ -103,14 +103,14 @@ class MembershipTracker:
     def identities_changed(self) -> None:
         identities = self._identities()
         for cluster_id in self.records.keys() - identities.keys():
-            self._put(cluster_id, NO_MEMBERSHIP)
+            self._put(cluster_id, NO_CLUSTER_RECORD)
             del self.records[cluster_id]
             self._pending.pop(cluster_id, None)
             self.unsaved.pop(cluster_id, None)
         self._stale.update(
             identity.id
             for identity in identities.values()
-            if self.records.get(identity.id, NO_MEMBERSHIP).master != identity.master_key
+            if self.records.get(identity.id, NO_CLUSTER_RECORD).master != identity.master_key
         )
 
     def update(self, now: float, admits: Callable[[str], bool] | None = None) -> None:
@@ -135,7 +135,7 @@ class MembershipTracker:
             changed = {cluster.id for cluster in clusters}
             # A recorded master that has become a replica is in a cluster with another id.
             for key in (key for cluster in clusters for key in cluster.instance_keys):
-                if topology.instances[key].membership is not NO_MEMBERSHIP:
+                if topology.instances[key].cluster_record is not NO_CLUSTER_RECORD:
                     changed.update(self._known.topology.identities_of(key))
         changed.update(self._stale, _cluster_ids(topology, self._polled))
         self._stale, self._polled = set(), set()
@@ -145,7 +145,7 @@ class MembershipTracker:
         return changed
 
     def _update(self, cluster_id: str, master: Instance, topology: Topology, *, is_overdue: bool) -> None:
-        before = self.records.get(cluster_id, NO_MEMBERSHIP)
+        before = self.records.get(cluster_id, NO_CLUSTER_RECORD)
         if before.master == master.key and not master.seen_at:  # stored poll results may predate the record
             self._put(cluster_id, before)
             return
@@ -171,14 +171,14 @@ class MembershipTracker:
             Role.MASTER,
         )
 
-    def _put(self, cluster_id: str, record: Membership) -> None:
-        before, self.records[cluster_id] = self.records.get(cluster_id, NO_MEMBERSHIP), record
+    def _put(self, cluster_id: str, record: ClusterRecord) -> None:
+        before, self.records[cluster_id] = self.records.get(cluster_id, NO_CLUSTER_RECORD), record
         former = self._known.all.get(before.master)
-        if former is not None and before.master != record.master and former.membership is before:
-            self._known.put(with_fields(former, {"membership": NO_MEMBERSHIP}))
+        if former is not None and before.master != record.master and former.cluster_record is before:
+            self._known.put(with_fields(former, {"cluster_record": NO_CLUSTER_RECORD}))
         master = self._known.all.get(record.master)
-        if master is not None and master.membership is not record:
-            self._known.put(with_fields(master, {"membership": record}))
+        if master is not None and master.cluster_record is not record:
+            self._known.put(with_fields(master, {"cluster_record": record}))
 
 
 def _cluster_ids(topology: Topology, keys: Iterable[InstanceKey]) -> Iterable[str]:

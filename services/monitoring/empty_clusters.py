@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from services.model.topology.tree import Topology
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 
 __all__ = ["EmptyClusters"]
 
@@ -18,8 +18,8 @@ class EmptyClusters:
     _since: dict[str, float] = field(default_factory=dict)
 
     def over(
-        self, records: Iterable[ClusterRecord], topology: Topology, now: float, seconds: float
-    ) -> tuple[ClusterRecord, ...]:
+        self, records: Iterable[StoredCluster], topology: Topology, now: float, seconds: float
+    ) -> tuple[StoredCluster, ...]:
         """Return the clusters that have been empty for ``seconds``. Fragments count as members."""
         has_servers = {instance.cluster_id for instance in topology.instances.values()}
         empty = [

@@ -11,9 +11,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from enum import Enum, auto
 
+from services.cluster_record.lost_data import may_succeed_unasked
+from services.cluster_record.record import ClusterKind, Role, WriteState
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import ClusterKind, Role, WriteState
 from services.model.rejoin_state import (
     is_refused_by_source,
     transactions_missing_on_successor,
@@ -21,7 +22,6 @@ from services.model.rejoin_state import (
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import Cluster, Topology
-from services.planning.lost_data import may_succeed_unasked
 
 __all__ = [
     "Origin",
@@ -54,7 +54,7 @@ def tree_origin(topology: Topology, root: Instance) -> Origin:
     master = topology.instances.get(cluster.master_key)
     if master is None or (_accepts_writes(master) and master.checked_at > root.detached_at):
         return Origin.OWN
-    is_standby = master.membership.kind is ClusterKind.STANDBY and master.is_last_check_valid
+    is_standby = master.cluster_record.kind is ClusterKind.STANDBY and master.is_last_check_valid
     if is_replaced_by(topology, master, root) and may_succeed_unasked(root, master) and not is_standby:
         return Origin.FAILOVER
     is_recent = topology.now - root.detached_at < _UNDECIDED_SECONDS
@@ -135,7 +135,7 @@ def has_failed_back(
 
 def _was_left_for(servers: Mapping[InstanceKey, Instance], master: Instance, other: InstanceKey) -> bool:
     """Return whether a master is down, and all its reachable replicas have moved to the other server."""
-    record = master.membership
+    record = master.cluster_record
     if not master.last_check_outcome.is_connection_failure or record.writes is not WriteState.WRITABLE:
         return False
     # A replica that missed the failover never followed this master, so it proves nothing.

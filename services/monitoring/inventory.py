@@ -20,7 +20,7 @@ from services.model.topology.merging import as_promoted, merge, merge_difference
 from services.model.topology.name_table import with_known_names
 from services.model.topology.tree import ClusterIdentity, Topology
 from services.monitoring.analysis_quota import AnalysisQuota
-from services.monitoring.cluster_record_tracker import MembershipTracker
+from services.monitoring.cluster_record_tracker import ClusterRecordTracker
 from services.monitoring.death_evidence import FailureEvidence
 from services.monitoring.earlier_failover import index_by_gtid_origin
 from services.monitoring.listed_replicas import ListedReplicas
@@ -61,7 +61,7 @@ class Inventory(NamedInstances):
         self._deposed: frozenset[InstanceKey] = frozenset()
         self.evidence = FailureEvidence(self._instances)
         self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
-        self.memberships = MembershipTracker(self._known, lambda: self._identities)
+        self.cluster_records = ClusterRecordTracker(self._known, lambda: self._identities)
         self._origins: tuple[float, Mapping[str, Collection[InstanceKey]]] = (0.0, {})
         """The cache of transaction origins, as (expiry time, origins)."""
 
@@ -104,11 +104,11 @@ class Inventory(NamedInstances):
         """
         evidence, admits = self.evidence, None
         if urgent is None:
-            self.memberships.update(now)
+            self.cluster_records.update(now)
         else:
             quota = AnalysisQuota(self.topology(now), urgent, is_behind=self.has_backlog)
-            self.memberships.update(now, admits := quota.admits)
-            quota.renew(excluded=self.memberships.backlog)  # findings must not rest on an outdated record
+            self.cluster_records.update(now, admits := quota.admits)
+            quota.renew(excluded=self.cluster_records.backlog)  # findings must not rest on an outdated record
         self._known.analysis.update(
             self.topology(now), evidence.failed_witnesses(now), evidence.disputed(now), admits
         )
@@ -117,7 +117,7 @@ class Inventory(NamedInstances):
     @property
     def has_backlog(self) -> bool:
         """Return whether the last call to `findings` postponed any cluster."""
-        return bool(self.memberships.backlog or self._known.analysis.backlog)
+        return bool(self.cluster_records.backlog or self._known.analysis.backlog)
 
     @property
     def last_findings(self) -> LiveAnalysis:
@@ -186,7 +186,7 @@ class Inventory(NamedInstances):
             self._remove(key)
             self._forgotten[key] = until
             self._stated_at.pop(key, None)
-        self.memberships.forget(frozenset(keys))
+        self.cluster_records.forget(frozenset(keys))
 
     def host_resolved(self, host: str, name: str | None, now: float) -> frozenset[InstanceKey]:
         """Apply a host name lookup (see `NameTable.resolved_name`), and return the servers that it added."""
@@ -210,7 +210,7 @@ class Inventory(NamedInstances):
         self._identities = {identity.id: identity for identity in identities}
         self._deposed = frozenset(key for identity in self._identities.values() for key in identity.deposed)
         self._known.topology.set_identities(self._identities.values())
-        self.memberships.identities_changed()
+        self.cluster_records.identities_changed()
 
     def promoted(self, successor: InstanceKey, failed: InstanceKey) -> None:
         """Mark the successor as a master, overriding its last poll, which predates the promotion."""
@@ -230,8 +230,8 @@ class Inventory(NamedInstances):
             blocks_all = known.super_read_only and not is_writable
             self._set(replace(known, read_only=not is_writable, super_read_only=blocks_all))
             self._ignore_earlier_polls(key, now)
-            self.memberships.update(now)
-            self.memberships.set_write_state(self._instances[key])
+            self.cluster_records.update(now)
+            self.cluster_records.set_write_state(self._instances[key])
 
     def changed(self, keys: Iterable[InstanceKey], now: float) -> None:
         """Record that orchestray has changed these servers, so that their earlier polls raise no finding."""
@@ -357,7 +357,7 @@ class Inventory(NamedInstances):
             failed = self._new_partial_failure(merged)
             merged = self._put(merged)
             self.semi_sync.on_full_report(known, merged, now)
-            self.memberships.polled(known, merged)
+            self.cluster_records.polled(known, merged)
             ended = outcome_message(known, merged)
             texts = ended, privileges_message(known, merged), failed
             messages += [(seen.key, text) for text in texts if text]

@@ -90,7 +90,7 @@ class PollTimes:
             return ()
         master = self._instances.get(cluster.master_key)
         has_unknown_members = (
-            master is not None and was_never_polled(master) and not master.membership.members
+            master is not None and was_never_polled(master) and not master.cluster_record.members
         )
         if cluster.id and not has_unknown_members:
             return self._still_awaited(self._unpolled & self._related_servers(cluster, topology), now)
@@ -114,7 +114,7 @@ class PollTimes:
         for key in cluster.instance_keys:
             if (server := self._instances.get(key)) is not None:
                 # A restored store has no poll results, so only the cluster record knows the members.
-                related.update(server.replicas, (member.key for member in server.membership.members))
+                related.update(server.replicas, (member.key for member in server.cluster_record.members))
         return related
 
     def long_unseen_servers(self, now: float, utc_limit: str, seconds: float) -> tuple[InstanceKey, ...]:

@@ -42,5 +42,5 @@ def _is_reinstalled(server: Instance, topology: Topology) -> bool:
     if not server.is_last_check_valid or server.executed or server.downtime_reason == REBUILDING:
         return False
     masters = (topology.instances.get(cluster.master_key) for cluster in topology.clusters)
-    entries = (master.membership.member(server.key) for master in masters if master is not None)
+    entries = (master.cluster_record.member(server.key) for master in masters if master is not None)
     return any(entry is not None and entry.server_uuid != server.server_uuid for entry in entries)

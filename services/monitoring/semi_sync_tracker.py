@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from heapq import nlargest
 
+from services.cluster_record.lost_data import describe_data_loss
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.departure import NO_POSITION, Departure, DepartureCause, Position
@@ -13,7 +14,6 @@ from services.model.topology.merging import has_lossless_settings
 from services.monitoring.known_instances import KnownInstances
 from services.monitoring.poll_changes import Changes
 from services.planning.failover.frozen_cluster import acknowledges
-from services.planning.lost_data import describe_data_loss
 from services.planning.semi_sync.commit_holders import (
     after_master_poll,
     after_master_timeout,
@@ -46,7 +46,9 @@ class SemiSyncTracker:
                 master.semi_sync_master_enabled
                 or master.semi_sync_master_clients
                 or master.departures
-                or master.membership.semi_sync_fields.get("semi_sync_master_enabled")  # before its restart
+                or master.cluster_record.semi_sync_fields.get(
+                    "semi_sync_master_enabled"
+                )  # before its restart
                 or (not master.seen_at and acknowledges(after))  # its stored settings may be outdated
                 or master.durability.may_be_protected  # the record is stored before a poll shows the settings
             ):

@@ -16,7 +16,7 @@ from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS
 from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
-from services.monitoring.cluster_record_sync import MembershipSync
+from services.monitoring.cluster_record_sync import ClusterRecordSync
 from services.monitoring.current_registrations import CurrentRegistrations
 from services.monitoring.instance_json import instance_from_json
 from services.monitoring.instance_writer import InstanceWriter
@@ -45,7 +45,7 @@ class StoreSync:
     ) -> None:
         self.recoveries_enabled = True
         self.measured = Samples()
-        self._memberships = MembershipSync(store.memberships, inventory.memberships)
+        self._cluster_records = ClusterRecordSync(store.cluster_records, inventory.cluster_records)
         self._in_raft = in_raft
         self._store = store
         self._inventory = inventory
@@ -92,12 +92,12 @@ class StoreSync:
         await self._synchronise()
         self.clusters.apply_promotions()
         # Build missing cluster records from the stored instances, before polls overwrite them.
-        self._inventory.memberships.update(time.monotonic())
+        self._inventory.cluster_records.update(time.monotonic())
         self.is_loaded = True
         self._writer.queue.start()
 
     async def close(self) -> None:
-        await self.save_memberships()
+        await self.save_cluster_records()
         await self._writer.queue.close()
         await self._store.close()
 
@@ -221,7 +221,7 @@ class StoreSync:
         self.clusters.take_over(clusters, report=self.is_loaded)
         self._registrations = registrations
         self.apply_registrations(utc_now())
-        await self._memberships.read(acts=self.acts)
+        await self._cluster_records.read(acts=self.acts)
         return has_changed
 
     def _detect_replaced_store(self, writes: int | None) -> None:
@@ -240,7 +240,7 @@ class StoreSync:
             self._in_store = frozenset()
             self._writer.mark_all_unsaved()
             self.clusters.mark_all_unsaved()
-            self._memberships.mark_all_unsaved()
+            self._cluster_records.mark_all_unsaved()
         self._writes = writes
 
     def apply_registrations(self, now: str) -> None:
@@ -266,9 +266,9 @@ class StoreSync:
         is_agreed = not self._in_raft or key in self._in_store
         return is_agreed and key in self._inventory.instances
 
-    async def save_memberships(self) -> None:
+    async def save_cluster_records(self) -> None:
         if self.acts:
-            await self._memberships.write()
+            await self._cluster_records.write()
 
     async def identify(self, topology: Topology) -> None:
         """Store new servers, and assign an identity to each cluster that has none."""

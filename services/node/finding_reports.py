@@ -10,6 +10,7 @@ from typing import Any
 from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
 from services.analysis.excluded_clusters import excluded_clusters_warning
 from services.changes.cluster_view import ClusterView
+from services.cluster_record.updates import stray_members
 from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -19,7 +20,6 @@ from services.model.request_errors import NodeError
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.inventory import Inventory
 from services.node.cluster_views import build_view
-from services.planning.cluster_record_updates import stray_members
 from services.planning.rejoin.rebuild import is_master_again
 from services.planning.rejoin.rejoin import stranded_replicas
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas

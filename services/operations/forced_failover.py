@@ -9,11 +9,11 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
 from services.changes.journal.reply_warning import read_warning
+from services.cluster_record.lost_data import replicas_with_lost_data
 from services.model.instance import Instance
 from services.model.records.recoveries import Recovery
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
-from services.planning.lost_data import replicas_with_lost_data
 from services.planning.operations.kinds import kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
@@ -33,7 +33,7 @@ def is_failover(request: OperationRequest, master: Instance) -> bool:
     This includes a master that is read-only or has lost data, so that the command named in a refusal works.
     """
     takes_no_writes = not master.is_last_check_valid or (
-        request.force and (master.read_only or replicas_with_lost_data(master.membership)[1])
+        request.force and (master.read_only or replicas_with_lost_data(master.cluster_record)[1])
     )
     return kind_of(request.name).is_forced_takeover and takes_no_writes
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from services.model.holdings import empty_set_for
 from services.model.instance import Instance
 from services.model.master_settings import Effect
 from services.model.plurals import pluralize
@@ -20,7 +21,6 @@ from services.planning.compatibility import GtidGap, is_older, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, promotion_rule_rank
 from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.fitness import drawbacks, is_closed, mismatches, why_closed
-from services.planning.holdings import empty_set_for
 from services.planning.plan import RankingEntry
 
 __all__ = ["PromotionOption", "may_run_applier", "rank"]

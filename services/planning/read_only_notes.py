@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+from services.cluster_record.objections import command_for
+from services.cluster_record.record import ClusterKind, WriteState
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import ClusterKind, WriteState
-from services.planning.write_objections import command_for
 
 __all__ = ["made_writable_note", "stays_read_only_note"]
 
 
 def stays_read_only_note(master: Instance, successor: InstanceKey) -> str:
-    is_fed = master.is_standby or (master.external_channels and master.membership.kind is ClusterKind.STANDBY)
+    is_fed = master.is_standby or (
+        master.external_channels and master.cluster_record.kind is ClusterKind.STANDBY
+    )
     command = command_for("promote-standby" if is_fed else "set-writeable", successor)
     return f"{successor} stays read-only, as {master.key} was; to enable writes on the cluster, run {command}"
 
 
 def made_writable_note(master: Instance, successor: InstanceKey) -> str:
-    state = "had been set read-only" if master.membership.writes is WriteState.READ_ONLY else "was read-only"
+    state = (
+        "had been set read-only" if master.cluster_record.writes is WriteState.READ_ONLY else "was read-only"
+    )
     return f"{master.key} {state}, but {successor} is made writable"

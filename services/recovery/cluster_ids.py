@@ -21,7 +21,7 @@ from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.topology.tree import Cluster
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.errors import StoreError
 from services.store.store import Store
 
@@ -115,7 +115,7 @@ class ClusterIds:
             if known:
                 return known[0].id
             record = await self._store.clusters.create(
-                ClusterRecord(id=secrets.token_hex(16), master_key=master)
+                StoredCluster(id=secrets.token_hex(16), master_key=master)
             )
             text = f"{master} was already down at the first poll; registered as the master of its replicas"
             await self._store.audit.add(

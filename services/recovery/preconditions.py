@@ -308,7 +308,7 @@ _PLANNER_FIELDS = (
     "server_uuid", "version", "binlog_format", "log_bin_enabled", "log_replica_updates_enabled",
     "has_replication_filters", "sql_delay_seconds", "applier_state", "last_sql_errno", "promotion_rule",
     "data_center", "region", "semi_sync_replica_enabled", "semi_sync_master_clients", "departures",
-    "is_downtimed", "maintenance", "durability", "read_only", "membership", "has_incomplete_copy",
+    "is_downtimed", "maintenance", "durability", "read_only", "cluster_record", "has_incomplete_copy",
 )  # fmt: skip
 """The instance fields that the planner reads, and on which a refusal therefore depends."""
 

@@ -11,14 +11,14 @@ from sqlalchemy import Connection, Delete, delete, select, update
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, DeposedMaster
 from services.store.audit import change_with_audit
+from services.store.cluster_records import delete_cluster_record
 from services.store.database import StorePart
 from services.store.durability_records import row_name
 from services.store.errors import MasterChangedError
-from services.store.memberships import delete_membership
 from services.store.rows import execute_counted, is_server, key_columns, key_of, refuse_stale_term, upsert
 from services.store.schema import CLUSTERS, DEPOSED_MASTERS, SETTINGS
 
-__all__ = ["ClusterRecord", "ClusterStore", "record_promotion"]
+__all__ = ["ClusterStore", "StoredCluster", "record_promotion"]
 
 _CLUSTERS = select(CLUSTERS).order_by(CLUSTERS.c.id)
 _DEPOSED = select(DEPOSED_MASTERS).order_by(
@@ -27,7 +27,7 @@ _DEPOSED = select(DEPOSED_MASTERS).order_by(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterRecord:
+class StoredCluster:
     """A cluster's stored identity. The id is generated, and stays the same when the master changes."""
 
     id: str
@@ -38,7 +38,7 @@ class ClusterRecord:
 
 
 class ClusterStore(StorePart):
-    async def load(self) -> tuple[ClusterRecord, ...]:
+    async def load(self) -> tuple[StoredCluster, ...]:
         """Return all clusters, sorted by id."""
         return await self._read_rows(_CLUSTERS, _cluster_from_row)
 
@@ -46,10 +46,10 @@ class ClusterStore(StorePart):
         """Return the deposed masters of all clusters, in the order in which they were deposed."""
         return await self._read_rows(_DEPOSED, _deposed_from_row)
 
-    async def create(self, record: ClusterRecord) -> ClusterRecord:
+    async def create(self, record: StoredCluster) -> StoredCluster:
         """Add a cluster and return its record. If the id already exists, return the stored record instead."""
 
-        def work(connection: Connection) -> ClusterRecord:
+        def work(connection: Connection) -> StoredCluster:
             stored = _read_for_update(connection, record.id)
             if stored is None:
                 upsert(connection, CLUSTERS, [_cluster_columns(record)])
@@ -68,7 +68,7 @@ class ClusterStore(StorePart):
         def work(connection: Connection) -> None:
             connection.execute(delete(DEPOSED_MASTERS).where(DEPOSED_MASTERS.c.cluster_id == cluster_id))
             connection.execute(delete(SETTINGS).where(SETTINGS.c.name == row_name(cluster_id)))
-            delete_membership(connection, cluster_id)
+            delete_cluster_record(connection, cluster_id)
             connection.execute(delete(CLUSTERS).where(CLUSTERS.c.id == cluster_id))
 
         await self._database.write(work)
@@ -82,7 +82,7 @@ class ClusterStore(StorePart):
         at: str,
         term: int,
         deposed: DeposedMaster | None = None,
-    ) -> ClusterRecord:
+    ) -> StoredCluster:
         """Record the cluster's new master and its deposed master in one transaction.
 
         ``expected`` is the master that the plan was made for. The call is idempotent. If the new master was
@@ -153,10 +153,10 @@ def record_promotion(
     at: str,
     term: int,
     deposed: DeposedMaster | None,
-) -> ClusterRecord:
+) -> StoredCluster:
     """Run `ClusterStore.promote` inside the caller's transaction."""
     refuse_stale_term(connection, term)
-    stored = _read_for_update(connection, cluster_id) or ClusterRecord(id=cluster_id, master_key=expected)
+    stored = _read_for_update(connection, cluster_id) or StoredCluster(id=cluster_id, master_key=expected)
     if stored.master_key not in (expected, master):
         raise MasterChangedError(cluster_id, expected, stored.master_key)
     updated = _set_master(connection, stored, master, at)
@@ -165,7 +165,7 @@ def record_promotion(
     return updated
 
 
-def _read_for_update(connection: Connection, cluster_id: str) -> ClusterRecord | None:
+def _read_for_update(connection: Connection, cluster_id: str) -> StoredCluster | None:
     statement = select(CLUSTERS).where(CLUSTERS.c.id == cluster_id).with_for_update()
     row = connection.execute(statement).one_or_none()
     return None if row is None else _cluster_from_row(row)
@@ -181,7 +181,7 @@ def _replace_master(
     return True
 
 
-def _set_master(connection: Connection, stored: ClusterRecord, master: InstanceKey, at: str) -> ClusterRecord:
+def _set_master(connection: Connection, stored: StoredCluster, master: InstanceKey, at: str) -> StoredCluster:
     if stored.master_key == master and stored.promoted_at:
         return stored  # a repeated call
     updated = replace(stored, master_key=master, promoted_at=at)
@@ -195,8 +195,8 @@ def _delete_deposed(cluster_id: str, key: InstanceKey) -> Delete:
     return delete(table).where(table.c.cluster_id == cluster_id, is_server(table, key))
 
 
-def _cluster_from_row(row: Any) -> ClusterRecord:
-    return ClusterRecord(
+def _cluster_from_row(row: Any) -> StoredCluster:
+    return StoredCluster(
         id=row.id,
         master_key=InstanceKey(row.master_host, row.master_port) if row.master_host else NO_KEY,
         alias=row.alias,
@@ -205,7 +205,7 @@ def _cluster_from_row(row: Any) -> ClusterRecord:
     )
 
 
-def _cluster_columns(record: ClusterRecord) -> dict[str, Any]:
+def _cluster_columns(record: StoredCluster) -> dict[str, Any]:
     return {
         "id": record.id,
         "master_host": record.master_key.hostname,

@@ -15,6 +15,7 @@ from services.model.keys import InstanceKey
 from services.model.records.registrations import RecoveriesDisabled
 from services.store.audit import AuditStore
 from services.store.backend import Backend, MySQLBackend, SQLiteBackend
+from services.store.cluster_records import ClusterRecordStore
 from services.store.clusters import ClusterStore
 from services.store.database import Database
 from services.store.detections import DetectionStore
@@ -22,7 +23,6 @@ from services.store.durability_records import DurabilityStore
 from services.store.errors import StoreBusyError
 from services.store.instances import InstanceStore
 from services.store.journal import JournalStore, OpenRecovery, read_open_recoveries
-from services.store.memberships import MembershipStore
 from services.store.migrate import OPEN_LIMIT_SECONDS, prepare, verify
 from services.store.mysql import MySQLDatabase
 from services.store.mysql_migrate import prepare_mysql, verify_mysql
@@ -70,7 +70,7 @@ class Store:
         self.audit = AuditStore(database)
         self.witnesses = WitnessStore(database)
         self.durability = DurabilityStore(database)
-        self.memberships = MembershipStore(database)
+        self.cluster_records = ClusterRecordStore(database)
         self.tokens = TokenStore(database)
         self.imports = ImportStore(database)
         self.nodes = NodeStore(database)

@@ -237,7 +237,7 @@ def _owners_of_detached(topology: Topology) -> dict[str, str]:
         elif root is not None and root.downtime_reason == REBUILDING and len(cluster.instance_keys) == 1:
             for other in whole.values():
                 master = topology.instances.get(other.master_key)
-                if master and master.downtime_reason != REBUILDING and master.membership.member(root.key):
+                if master and master.downtime_reason != REBUILDING and master.cluster_record.member(root.key):
                     owners[cluster.name] = other.id
     return owners
 

@@ -12,10 +12,10 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from itertools import combinations
 
+from services.cluster_record.record import ClusterRecord, Member, Role, WriteState
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, ThreadState
-from services.model.records.cluster_record import Member, Membership, Role, WriteState
 from services.model.records.durability_record import HELD, NO_RECORD
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
@@ -25,7 +25,7 @@ from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.step_kinds import StepKind
 from tests.unit.planning import builders
 
-WAS_WRITABLE = Membership(
+WAS_WRITABLE = ClusterRecord(
     members=(Member(key=builders.key("m"), role=Role.MASTER),),
     master=builders.key("m"),
     writes=WriteState.WRITABLE,
@@ -113,7 +113,7 @@ class ModelCluster:
             started_at=self.started_at,
             sync_binlog=1,
             durability=self.record,
-            membership=WAS_WRITABLE,
+            cluster_record=WAS_WRITABLE,
         )
         return [master, *map(self._polled, self.replicas)]
 

@@ -26,7 +26,7 @@ from services.model.records.registrations import (
     RecoveriesDisabled,
 )
 from services.model.tags import TagTerm
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.instances import InstanceStore
 from services.store.nodes import NodeStore
 from services.store.orchestrator_import import ImportStore
@@ -67,8 +67,8 @@ IMPORTED = json.dumps({"database_instance_maintenance": [_PERIOD], "database_ins
 CALLS: tuple[tuple[str, tuple[Any, ...], dict[str, Any]], ...] = (
     ("instances.discover", ([MASTER, REPLICA, OTHER],), {}),
     ("instances.forget", ([OTHER],), {}),
-    ("clusters.create", (ClusterRecord(id="c1", master_key=MASTER, alias="shop"),), {}),
-    ("clusters.create", (ClusterRecord(id="c2", master_key=OTHER),), {}),
+    ("clusters.create", (StoredCluster(id="c1", master_key=MASTER, alias="shop"),), {}),
+    ("clusters.create", (StoredCluster(id="c2", master_key=OTHER),), {}),
     ("clusters.forget", ("c2",), {}),
     (
         "registrations.register_candidate",

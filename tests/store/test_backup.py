@@ -10,7 +10,7 @@ from services.leadership.replicated_store.backup import (
     write_backup,
 )
 from services.model.keys import InstanceKey
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.store import Store
 
 OLD, NEW = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
@@ -18,7 +18,7 @@ OLD, NEW = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 
 async def test_a_backup_moves_the_state_to_sqlite_and_back(store, tmp_path):
     await store.instances.add([OLD])
-    await store.clusters.create(ClusterRecord(id="a" * 32, master_key=OLD))
+    await store.clusters.create(StoredCluster(id="a" * 32, master_key=OLD))
     before = await store.database.read(create_backup)
     write_backup(before, tmp_path / "backup")
     await store.instances.add([NEW])

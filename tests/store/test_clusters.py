@@ -11,14 +11,14 @@ from services.host.times import add_seconds
 from services.model.records.recoveries import DeposedMaster
 from services.store import clusters
 from services.store.backend import Backend
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.errors import MasterChangedError, StaleTermError
 from services.store.rows import upsert
 from services.store.schema import DEPOSED_MASTERS, LEASE
 from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0
 
-CLUSTER = ClusterRecord(id="c1", master_key=MASTER, alias="shop", domain="shop.example")
+CLUSTER = StoredCluster(id="c1", master_key=MASTER, alias="shop", domain="shop.example")
 DEPOSED = DeposedMaster(
     cluster_id="c1",
     key=MASTER,
@@ -30,7 +30,7 @@ DEPOSED = DeposedMaster(
 )
 
 
-async def promote(store: Store, *, term: int = 3, deposed: DeposedMaster | None = DEPOSED) -> ClusterRecord:
+async def promote(store: Store, *, term: int = 3, deposed: DeposedMaster | None = DEPOSED) -> StoredCluster:
     return await store.clusters.promote(
         "c1", expected=MASTER, master=REPLICA, at=T0, term=term, deposed=deposed
     )
@@ -72,7 +72,7 @@ async def test_a_promotion_is_idempotent(store: Store) -> None:
 async def test_a_promotion_does_not_need_the_identity_to_be_written_before(store: Store) -> None:
     """The Topology actor writes asynchronously, so the Leader actor may write first."""
     await promote(store)
-    assert await store.clusters.create(CLUSTER) == ClusterRecord(
+    assert await store.clusters.create(CLUSTER) == StoredCluster(
         id="c1", master_key=REPLICA, promoted_at=T0
     ), "the leader's record is kept"
 

@@ -10,7 +10,7 @@ from sqlalchemy import Connection, insert, inspect, update
 
 from services.model.records.registrations import CandidateRule
 from services.store.backend import Backend, MySQLBackend
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.errors import StaleTermError, StoreRefusedError
 from services.store.instances import KnownInstance
 from services.store.lease import Lease, read, replace
@@ -35,12 +35,12 @@ async def test_long_unicode_texts_are_stored_unchanged(store: Store) -> None:
 
 async def test_texts_are_compared_as_bytes(store: Store) -> None:
     for name in ("c", "C", "\u0107"):
-        await store.clusters.create(ClusterRecord(id=name, master_key=MASTER))
+        await store.clusters.create(StoredCluster(id=name, master_key=MASTER))
     assert len(await store.clusters.load()) == 3
 
 
 async def test_an_update_counts_matched_rows_not_changed_rows(store: Store) -> None:
-    await store.clusters.create(ClusterRecord(id="c", master_key=MASTER))
+    await store.clusters.create(StoredCluster(id="c", master_key=MASTER))
     for _ in range(2):
         assert await store.clusters.set_alias("c", "a")
     assert not await store.clusters.set_alias("none", "a")

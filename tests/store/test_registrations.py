@@ -19,7 +19,7 @@ from services.model.records.registrations import (
 )
 from services.model.tags import TagTerm
 from services.store.backend import Backend
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.store import Store
 from tests.store.samples import MASTER, OTHER, REPLICA, T0, audit_entry, audit_log
 
@@ -181,7 +181,7 @@ async def test_a_host_attribute_keeps_its_newest_value(store: Store) -> None:
 
 
 async def test_a_manually_set_alias_survives_a_promotion(store: Store) -> None:
-    await store.clusters.create(ClusterRecord(id="c1", master_key=MASTER, domain="d"))
+    await store.clusters.create(StoredCluster(id="c1", master_key=MASTER, domain="d"))
     assert await store.clusters.set_alias("c1", "böse", audit_entry())
     assert await store.clusters.set_alias("c1", "böse", audit_entry()), "also when it is so already"
     assert not await store.clusters.set_alias("c2", "x", audit_entry())

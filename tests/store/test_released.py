@@ -18,11 +18,12 @@ import pytest
 from api.wire.instances import instance_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.changes.journal.explanation import read_explanation, replay
+from services.cluster_record.record import WriteState
+from services.cluster_record.stored_format import decode_record
 from services.leadership.raft.storage import Storage
 from services.leadership.replicated_store.snapshot import dump
 from services.leadership.replicated_store.state_machine import StoreStateMachine
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Membership, WriteState
 from services.monitoring import store_sync
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
@@ -96,10 +97,10 @@ async def test_clusters_of_a_released_store_get_records_before_the_first_poll(
     sync = StoreSync(store, inventory, lambda *_: None)
     sync.acts = True
     await sync.load()
-    await sync.save_memberships()
+    await sync.save_cluster_records()
     successor = InstanceKey(*recorded_reply("audit-recovery", release)[0]["SuccessorKey"].values())
-    records = map(Membership.from_json, (await store.memberships.load()).values())
-    (record,) = (membership for membership in records if membership.master == successor)
+    records = map(decode_record, (await store.cluster_records.load()).values())
+    (record,) = (record for record in records if record.master == successor)
     assert record.writes is WriteState.WRITABLE and record.gtid_set
 
 

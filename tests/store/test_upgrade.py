@@ -11,7 +11,7 @@ from sqlalchemy import Connection, NullPool, create_engine, inspect
 from services.host.times import add_seconds
 from services.model.records.recoveries import DeposedMaster, JournalEntry, JournalPhase
 from services.store.backend import Backend, MySQLBackend, SQLiteBackend
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.errors import UnknownRecoveryError
 from services.store.migrate import run_migrations
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
@@ -113,7 +113,7 @@ async def test_dependent_rows_are_deleted_with_their_recovery_or_cluster(backend
         assert (len(await store.journal.steps(uid)), len(await store.journal.entries(uid))) == (count, count)
     with pytest.raises(UnknownRecoveryError):
         await store.journal.add_step(gone.uid, "late", at=T0)
-    await store.clusters.create(ClusterRecord(id="c1", master_key=MASTER))
+    await store.clusters.create(StoredCluster(id="c1", master_key=MASTER))
     deposed = DeposedMaster(
         cluster_id="c1", key=REPLICA, deposed_at=T0, until=T0, term=1, recovery_uid=gone.uid
     )

@@ -14,10 +14,10 @@ from typing import Any
 
 from services.changes.journal.plans import decode_steps, encode_steps, key_pair
 from services.changes.journal.recovery_record import Decision, RecoveryRecord, StepRun
+from services.cluster_record.stored_format import decode_record, encode_record
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.cluster_record import Membership
 from services.model.records.recoveries import JournalEntry
 from services.monitoring.instance_json import instance_from_json, instance_to_json
 from services.planning.eligibility import PromotionPolicy
@@ -131,7 +131,7 @@ def _encode_decision(decision: Decision) -> dict[str, Any]:
     return {
         "cluster_id": frozen.cluster_id,
         "failed": _encode_server(frozen.failed),
-        "membership": frozen.failed.membership.to_json(),
+        "membership": encode_record(frozen.failed.cluster_record),
         **{
             name: [_encode_server(server) for server in getattr(frozen, name)]
             for name in ("reachable", "unreachable", "seen", "below", "strays")
@@ -217,7 +217,7 @@ def _decode_decision(values: Mapping[str, Any]) -> RecordedDecision:
     ignored = frozenset(map(_from_pair, policy["ignored"]))
     failed = _decode_server(values["failed"])
     if "membership" in values:
-        failed = replace(failed, membership=Membership.from_json(values["membership"]))
+        failed = replace(failed, cluster_record=decode_record(values["membership"]))
     return RecordedDecision(
         frozen=FrozenCluster(
             cluster_id=values["cluster_id"],

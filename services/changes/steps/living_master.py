@@ -15,10 +15,10 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.promotion import fence_and_read
+from services.model.holdings import empty_set_for, executed_by, replica_transactions
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.mysql.errors import LostError, MySQLError
-from services.planning.holdings import empty_set_for, executed_by, replica_transactions
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 

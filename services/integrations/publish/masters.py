@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from services.analysis.readers import ReadState, ReadVerdicts
+from services.cluster_record.record import WriteState
 from services.model.durability_policy import has_restarted
 from services.model.fast_pickle import fast_pickle
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import WriteState
 from services.model.topology.tree import Cluster, Topology
 
 __all__ = ["PublishedMaster", "key_value_pairs", "master_path", "masters_to_publish"]
@@ -101,7 +101,7 @@ def _build_master(
 
 
 def _is_restarting(master: Instance, servers: Iterable[Instance]) -> bool:
-    if master.membership.writes is not WriteState.WRITABLE:
+    if master.cluster_record.writes is not WriteState.WRITABLE:
         return False
     if master.is_last_check_valid:
         return master.read_only and has_restarted(master)

@@ -27,7 +27,7 @@ These rules apply in addition to those of the raft paper:
   start an election only after every lease deadline that it may have returned has passed.
 * *Commit.* A leader counts acknowledgements only to commit entries of its own term. A follower commits only
   up to the index at which the current message proves that its log matches the leader's.
-* *Membership.* See ``learners`` for non-voting members, and ``voters`` for changes to the set of voters.
+* *ClusterRecord.* See ``learners`` for non-voting members, and ``voters`` for changes to the set of voters.
 """
 
 from __future__ import annotations

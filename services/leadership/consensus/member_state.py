@@ -81,7 +81,7 @@ class MemberState:
     def is_learner(self) -> bool:
         return self.hard.votes_after == LEARNER
 
-    # Membership
+    # ClusterRecord
 
     @property
     def members_stamp(self) -> tuple[int, int]:

@@ -14,12 +14,12 @@ from typing import Any
 
 from services.leadership.replicated_store.raft_state import RaftStateStore
 from services.store.audit import AuditStore
+from services.store.cluster_records import ClusterRecordStore
 from services.store.clusters import ClusterStore
 from services.store.detections import DetectionStore
 from services.store.durability_records import DurabilityStore
 from services.store.instances import InstanceStore
 from services.store.journal import JournalStore
-from services.store.memberships import MembershipStore
 from services.store.nodes import NodeStore
 from services.store.operations import OperationStore
 from services.store.orchestrator_import import ImportStore
@@ -72,7 +72,7 @@ PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "audit": (AuditStore, ("add", "purge")),
     "witnesses": (WitnessStore, ("begin", "end")),
     "durability": (DurabilityStore, ("put",)),
-    "memberships": (MembershipStore, ("put",)),
+    "cluster_records": (ClusterRecordStore, ("put",)),
     "tokens": (TokenStore, ("use",)),
     "imports": (ImportStore, ("add",)),
     "nodes": (NodeStore, ()),
@@ -83,6 +83,7 @@ NEWER_OPERATIONS = ("memberships.put",)
 """Operations that the previous release lacks. They are rejected until all members have been upgraded."""
 
 _NAMES_IN_LOGS = {
+    "cluster_records.put": "memberships.put",
     "clusters.change_master": "clusters.follow",
     "detections.add": "detections.register",
     "instances.add": "instances.discover",

@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from services.cluster_record.record import ClusterKind
 from services.model.classification import merge_classification
 from services.model.coordinates import NO_COORDINATES
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.instance_fields import FIELD_NAMES, with_fields
 from services.model.keys import NO_KEY
 from services.model.poll_reports import DeltaReport
-from services.model.records.cluster_record import ClusterKind
 from services.model.records.departure import NO_POSITION
 
 __all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
@@ -34,7 +34,7 @@ _REGISTERED = (
     "needs_accept_loss",
     "unresolved_hostname",
     "durability",
-    "membership",
+    "cluster_record",
 )
 
 
@@ -44,7 +44,9 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
     If it fails before its next poll, it must not be mistaken for a replica. It inherits the semi-sync
     settings of the failed master (rule 11 in docs/recovery.md).
     """
-    is_standby = failed is not None and (failed.membership.kind is ClusterKind.STANDBY or failed.is_standby)
+    is_standby = failed is not None and (
+        failed.cluster_record.kind is ClusterKind.STANDBY or failed.is_standby
+    )
     master = replace(
         successor,
         read_only=is_standby,

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from services.model.holdings import empty_set_for, exclude_originated_on, replica_transactions
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.holdings import empty_set_for, exclude_originated_on, replica_transactions
 
 __all__ = ["AheadReplica", "find_ahead_replicas"]
 

@@ -6,12 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
-from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
-from services.model.log_prefix import LogPrefix
-from services.model.transactions import TransactionSet
-from services.planning.eligibility import PromotionPolicy, promotion_bans, replicates_by_gtid
-from services.planning.holdings import (
+from services.model.holdings import (
     ReplicaTransactions,
     empty_set_for,
     exclude_originated_on,
@@ -19,6 +14,11 @@ from services.planning.holdings import (
     replica_transactions,
     start_discards_relay_log,
 )
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.log_prefix import LogPrefix
+from services.model.transactions import TransactionSet
+from services.planning.eligibility import PromotionPolicy, promotion_bans, replicates_by_gtid
 
 __all__ = ["Candidate", "StallReason", "assess"]
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from services.model.holdings import empty_set_for
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.log_prefix import LogPrefix
@@ -31,7 +32,6 @@ from services.planning.failover.refusals import (
 )
 from services.planning.failover.succession import SuccessionCheck
 from services.planning.fitness import is_closed
-from services.planning.holdings import empty_set_for
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step, StepList
 from services.planning.ranking import PromotionOption, may_run_applier, rank
 from services.planning.step_kinds import StepKind

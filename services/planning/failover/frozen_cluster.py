@@ -69,7 +69,7 @@ def with_recorded_semi_sync(frozen: FrozenCluster) -> FrozenCluster:
         or not any(map(acknowledges, frozen.reachable))
     ):
         return frozen
-    settings = failed.membership.semi_sync_fields
+    settings = failed.cluster_record.semi_sync_fields
     return replace(frozen, failed=with_fields(failed, {**settings, "semi_sync_unbroken": False}))
 
 

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from services.model.gtid_text import parse_gtids
+from services.model.holdings import empty_set_for, executed_by, replica_transactions
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.planning.failover.candidates import Candidate
-from services.planning.holdings import empty_set_for, executed_by, replica_transactions
 
 __all__ = ["Loss", "describe_known_loss", "estimate_loss"]
 

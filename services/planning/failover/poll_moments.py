@@ -14,9 +14,9 @@ from functools import cache
 
 from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
+from services.model.holdings import empty_set_for
 from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
-from services.planning.holdings import empty_set_for
 
 __all__ = ["extrapolate_replicas"]
 
@@ -76,7 +76,7 @@ def _mysql_advancer(master: Instance) -> _Advancer:
         sent = parse(source.executed_gtid_set) if source is not None else GtidSet.EMPTY
         for other in later:
             sent = sent | sent_to(other.executed_gtid_set, other.retrieved_gtid_set)
-        received = (sent - executed - retrieved).without(master.membership.uuids_of(replica.server_id))
+        received = (sent - executed - retrieved).without(master.cluster_record.uuids_of(replica.server_id))
         if _has_no_lag(replica) and (received or not executed >= retrieved):
             return replace(replica, executed_gtid_set=str(executed | retrieved | received))
         return replace(replica, retrieved_gtid_set=str(retrieved | received)) if received else replica

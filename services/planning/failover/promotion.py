@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from services.cluster_record.lost_data import extra_writes_from
+from services.cluster_record.write_gate import Verdict
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
@@ -22,14 +24,13 @@ from services.planning.failover.followers import (
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.failover.loss import estimate_loss
 from services.planning.fitness import closed_warning, drawbacks, is_offline
-from services.planning.lost_data import extra_writes_from
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
 from services.planning.ranking import PromotionOption
 from services.planning.scheduled_events import enable_events_steps, events_warning
 from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, RepointOptions, SemiSyncOptions, Threads
-from services.planning.write_gate import Verdict
+from services.planning.writable_steps import writable_step
 
 __all__ = ["build_promotion_plan", "unblock_appliers"]
 
@@ -122,7 +123,7 @@ def _add_fencing(
 def _add_switchover(steps: StepList, key: InstanceKey, failed: InstanceKey, gate: Verdict | None) -> int:
     """Add the steps at the point of no return. Return the first stage in which replicas may be re-pointed."""
     if gate is not None:
-        steps.add_stage([gate.step("make writable")])
+        steps.add_stage([writable_step(gate, "make writable")])
     stage = next(steps.stages)
     steps.add(stage, StepKind.DEPOSE, failed, "record it as deposed", source=key)
     # Re-pointing must wait until the successor is the master: once writable, or else after the DEPOSE step.

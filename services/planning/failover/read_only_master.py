@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from services.cluster_record.write_gate import WriteReason, write_gate
 from services.model.keys import InstanceKey
 from services.planning.failover.orphans import EarlierRounds
 from services.planning.operations.control import make_writable_steps
 from services.planning.operations.move_checks import Servers
 from services.planning.plan import Plan, in_sequence
-from services.planning.write_gate import WriteReason, write_gate
 
 __all__ = ["plan_make_writable"]
 

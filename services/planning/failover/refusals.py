@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from services.cluster_record.lost_data import has_restarted_without_lossless, parse_gtids_for
+from services.cluster_record.record import WriteState
 from services.model.durability_policy import is_unprotected
 from services.model.gtid import GtidSet
 from services.model.gtid_text import format_gtids
+from services.model.holdings import executed_by
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
-from services.model.records.cluster_record import WriteState
 from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason, assess
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.holdings import executed_by
-from services.planning.lost_data import has_restarted_without_lossless, parse_gtids_for
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
 from services.planning.semi_sync.commit_holders import (
@@ -79,7 +79,7 @@ def check_missing_commits(frozen: FrozenCluster, option: PromotionOption) -> Cau
 def check_earlier_commits(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
     """Refuse if the candidate has not even reached the point at which lossless semi-sync ended."""
     failed = frozen.failed
-    promised = parse_gtids_for(failed, failed.membership.lossless_gtids)
+    promised = parse_gtids_for(failed, failed.cluster_record.lossless_gtids)
     if has_restarted_without_lossless(failed) and _may_have_lost_acks(frozen, option):
         promised = parse_gtids_for(failed, failed.executed_gtid_set or failed.gtid_binlog_state)
     if type(promised) is not type(option.has) or not why_not_lossless(failed):
@@ -103,7 +103,7 @@ def _may_have_lost_acks(frozen: FrozenCluster, option: PromotionOption) -> bool:
     if not all(has_reached_position(option.has, entry.bound) for entry in moved):
         return True
     released = {entry.key for entry in failed.departures if entry.is_released}
-    recorded = {member.key for member in failed.membership.members if member.acknowledging_run}
+    recorded = {member.key for member in failed.cluster_record.members if member.acknowledging_run}
     return any(acknowledges(down) and down.key not in released for down in frozen.unreachable) or any(
         not replica.master_server_id or replica.started_at >= failed.started_at
         for replica in frozen.reachable
@@ -175,7 +175,7 @@ def check_acknowledged_writes(
 
 def _only_relayed(failed: Instance, option: PromotionOption) -> bool:
     """Return whether the master is a standby whose successor has all that it was last seen to have."""
-    if not failed.is_standby or failed.membership.writes is not WriteState.NEVER:
+    if not failed.is_standby or failed.cluster_record.writes is not WriteState.NEVER:
         return False
     # The source may be unable to resend the rest, and a standby that restarted writable may have written it.
     return not isinstance(option.has, LogPrefix) and not parse_gtids_for(failed, failed.executed) - option.has
@@ -218,7 +218,7 @@ def _possibly_repointed(frozen: FrozenCluster) -> list[InstanceKey]:
         server.key
         for server in lost
         if server.key in failed.durability.replicas
-        or (is_unconfirmed and acknowledges(server) and failed.membership.member(server.key))
+        or (is_unconfirmed and acknowledges(server) and failed.cluster_record.member(server.key))
     ]
 
 

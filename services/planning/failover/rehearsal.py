@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from services.model.holdings import empty_set_for
 from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
 from services.model.topology.merging import has_lossless_settings
@@ -14,7 +15,6 @@ from services.planning.failover.frozen_cluster import FrozenCluster, acknowledge
 from services.planning.failover.loss import Loss, estimate_loss
 from services.planning.failover.poll_moments import extrapolate_replicas
 from services.planning.fitness import is_offline
-from services.planning.holdings import empty_set_for
 from services.planning.plan import FailoverPlan, Refusal, Step
 
 __all__ = ["Rehearsal", "caveats", "rehearse"]

@@ -4,18 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.model.gtid_text import format_gtids
-from services.model.instance import Instance
-from services.model.log_prefix import LogPrefix
-from services.model.records.cluster_record import ClusterKind, History, Role, WriteState
-from services.model.rejoin_state import rebuild_advice, skipped_transactions
-from services.model.topology.merging import has_lossless_settings
-from services.model.transactions import TransactionSet
-from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.failover.refusals import MAX_ABANDONED_TRANSACTIONS, accept_loss_advice
-from services.planning.holdings import authored_by, exclude_originated_on, executed_by
-from services.planning.lost_data import (
+from services.cluster_record.lost_data import (
     clear_error_1236,
     describe_data_loss,
     has_restarted_without_lossless,
@@ -25,12 +14,23 @@ from services.planning.lost_data import (
     shares_history,
     transactions_on,
 )
+from services.cluster_record.record import ClusterKind, History, Role, WriteState
+from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.model.gtid_text import format_gtids
+from services.model.holdings import authored_by, exclude_originated_on, executed_by
+from services.model.instance import Instance
+from services.model.log_prefix import LogPrefix
+from services.model.rejoin_state import rebuild_advice, skipped_transactions
+from services.model.topology.merging import has_lossless_settings
+from services.model.transactions import TransactionSet
+from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
+from services.planning.failover.refusals import MAX_ABANDONED_TRANSACTIONS, accept_loss_advice
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption
 from services.planning.read_only_notes import made_writable_note, stays_read_only_note
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import OldMasterOptions
-from services.planning.write_gate import Verdict, WriteReason, write_gate
 
 __all__ = ["SuccessionCheck"]
 
@@ -39,12 +39,12 @@ class SuccessionCheck:
     """Checks a failover against the cluster record, and adjusts ``frozen`` and ``policy`` for the ranking."""
 
     def __init__(self, frozen: FrozenCluster, policy: PromotionPolicy) -> None:
-        if was_never_seen(frozen.failed) and (record := frozen.failed.membership).external_channels:
+        if was_never_seen(frozen.failed) and (record := frozen.failed.cluster_record).external_channels:
             is_read_only = record.writes is not WriteState.WRITABLE
             known = replace(frozen.failed, external_channels=record.external_channels, read_only=is_read_only)
             frozen = replace(frozen, failed=known)
         self._polled = failed = frozen.failed
-        ahead, are_all_ahead = replicas_with_lost_data(failed.membership)
+        ahead, are_all_ahead = replicas_with_lost_data(failed.cluster_record)
         self._loss = (
             describe_data_loss(failed, (*frozen.reachable, *frozen.unreachable))
             if failed.read_only and not was_never_seen(failed)
@@ -105,7 +105,7 @@ class SuccessionCheck:
         failed = self.frozen.failed
         was_lossless = has_lossless_settings(failed) or has_restarted_without_lossless(failed)
         for holder in self.frozen.strays if was_lossless else ():
-            member = failed.membership.member(holder.key)
+            member = failed.cluster_record.member(holder.key)
             if member is None or member.role is not Role.REPLICA:
                 continue
             if not acknowledges(holder) and not member.acknowledging_run:  # a restart can reset the setting
@@ -162,12 +162,12 @@ class SuccessionCheck:
         """Return why promoting this replica would not recover the master's lost data, or "" if it would."""
         failed = self._polled
         executed = executed_by(failed, like=best.has)
-        if shares_history(failed, failed.membership) and (extra := executed - best.has):
+        if shares_history(failed, failed.cluster_record) and (extra := executed - best.has):
             return (
                 f"{failed.key} has lost data, but has also written "
                 f"{format_gtids(extra)}, which no replica has"
             )
-        lost = parse_gtids_for(failed, failed.membership.gtid_set) - executed
+        lost = parse_gtids_for(failed, failed.cluster_record.gtid_set) - executed
         if lost and not best.has - executed:
             return f"{failed.key} has lost {format_gtids(lost)}, and no replica has more data"
         return ""
@@ -187,17 +187,19 @@ class SuccessionCheck:
     def _is_standby(self, option: PromotionOption) -> bool:
         """Return whether the master accepted no writes, as a detached replica or a read-only standby."""
         failed = self.frozen.failed
-        own = failed.membership.member(failed.key)
+        own = failed.cluster_record.member(failed.key)
         is_detached = (
             own is not None and own.role is Role.REPLICA and failed.read_only and not failed.is_replica
         )
-        is_fed = failed.membership.kind is ClusterKind.STANDBY and bool(failed.external_channels)
+        is_fed = failed.cluster_record.kind is ClusterKind.STANDBY and bool(failed.external_channels)
         if is_detached or is_fed or failed.is_standby:
             extra = option.has - executed_by(failed, like=option.has)
             return not authored_by(failed, extra)
-        if (self.policy.reopens or self.policy.forced) and failed.membership.writes is not WriteState.NEVER:
+        if (
+            self.policy.reopens or self.policy.forced
+        ) and failed.cluster_record.writes is not WriteState.NEVER:
             return False
-        is_recorded = failed.membership.kind is ClusterKind.STANDBY and not failed.is_co_master
+        is_recorded = failed.cluster_record.kind is ClusterKind.STANDBY and not failed.is_co_master
         return is_recorded and executed_by(failed, like=option.has) >= option.has
 
     def _unfreeze(self, replica: Instance) -> Instance:
@@ -226,7 +228,7 @@ class SuccessionCheck:
         """Say that the successor stays read-only, or that it replaces a master which a DBA set read-only."""
         failed, kinds = self._polled, {step.kind for step in plan.steps}
         if StepKind.OPEN in kinds:
-            was_set = failed.read_only and failed.membership.writes is WriteState.READ_ONLY
+            was_set = failed.read_only and failed.cluster_record.writes is WriteState.READ_ONLY
             return made_writable_note(failed, plan.successor) if was_set else ""
         is_writable = any(peer.key == plan.successor and not peer.read_only for peer in self.frozen.reachable)
         if is_writable and StepKind.CLOSE not in kinds:
@@ -250,7 +252,7 @@ def _why_unfit(replica: Instance, failed: Instance, executed: str) -> str:
         return "is a member of a replication group"
     if skipped := skipped_transactions(replica, failed):
         return f"lacks {skipped}, which it skips because they carry its own server_id"
-    record = failed.membership
+    record = failed.cluster_record
     member = record.member(replica.key)
     # The record alone is no proof: it keeps the GTIDs of a replica that was restored between two polls.
     if member is not None and member.are_gtids_reused and _has_forked(replica, failed):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.planning.operations import control_gtid, control_logs, control_replication, standby
@@ -12,7 +13,7 @@ from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, ReadOnlyOptions
-from services.planning.write_gate import Verdict, WriteReason, write_gate
+from services.planning.writable_steps import writable_step
 
 __all__ = ["CONTROLS", "Control", "make_writable_steps", "plan_control"]
 
@@ -106,7 +107,7 @@ def _gate_warning(subject: Subject) -> str:
 
 
 def make_writable_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
-    steps = [gate.step("make writable")]
+    steps = [writable_step(gate, "make writable")]
     if instance.semi_sync_priority > 0 and not instance.semi_sync_master_enabled:
         what = "enable source-side semi-sync"
         steps.insert(0, step(instance, StepKind.SEMI_SYNC_SOURCE_ON, what))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from services.cluster_record.write_gate import group_switch_gate
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.eligibility import PromotionPolicy, promotion_bans, promotion_rule_rank
 from services.planning.fitness import drawbacks, why_closed
 from services.planning.plan import Plan, Refusal, in_sequence
-from services.planning.write_gate import group_switch_gate
+from services.planning.writable_steps import group_primary_step
 
 __all__ = ["plan_group_takeover"]
 
@@ -51,7 +52,9 @@ def plan_group_takeover(
             "is downtimed" * member.is_downtimed,
         ]
         if not any(bans):
-            step = gate.group_step(f"make it the group's primary in place of {primary.key}", primary.key)
+            step = group_primary_step(
+                gate, f"make it the group's primary in place of {primary.key}", primary.key
+            )
             warning = "; ".join(f"{member.key} {text}" for text in drawbacks(member, primary))
             return Plan(
                 name="", subject=primary.key, successor=member.key, steps=in_sequence([step]), warning=warning

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
 from services.model.durability_policy import is_unprotected
 from services.planning.external_sources import detach_external_steps, source_names
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions
-from services.planning.write_gate import Verdict, WriteReason, write_gate
 
 __all__ = ["detach_steps", "verdict", "warning", "why_not_promote"]
 
@@ -37,7 +37,7 @@ def why_not_promote(subject: Subject) -> str:
 
 def detach_steps(subject: Subject) -> tuple[Step, ...]:
     master = subject.instance
-    channels = master.external_channels or master.membership.external_channels
+    channels = master.external_channels or master.cluster_record.external_channels
     check = step(
         master,
         StepKind.CHECK_STANDBY,

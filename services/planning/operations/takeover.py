@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+from services.cluster_record.write_gate import Condition, Verdict, WriteReason, write_gate
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.watched_backend import backend_warning
@@ -30,7 +31,7 @@ from services.planning.scheduled_events import enable_events_steps, events_warni
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import SemiSyncOptions, SwitchOptions, TakeoverOptions
-from services.planning.write_gate import Condition, Verdict, WriteReason, write_gate
+from services.planning.writable_steps import writable_step
 
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
 
@@ -253,7 +254,8 @@ class _TakeoverPlanner:
         steps.add_stage(stop_scheduler_steps(old, required=not self._forced))
         steps.add_stage([check])
         outcome = "keep it read-only" if old.is_standby else "make it writable"
-        switch = gate.step(
+        switch = writable_step(
+            gate,
             f"set {old.key} read-only, wait for {new.key} to catch up, {outcome}",
             options=SwitchOptions(stays_read_only=old.is_standby),
             is_switch=True,

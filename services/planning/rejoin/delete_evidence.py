@@ -5,21 +5,22 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
+from services.cluster_record.record import History
+from services.cluster_record.reused_gtids import orphaned_transactions, purged_on
 from services.model.durability_policy import is_excluded_from_automation, is_master_in_service
 from services.model.gtid_text import parse_gtids
+from services.model.holdings import authored_by
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import History
 from services.model.records.departure import DepartureCause
 from services.model.rejoin_state import is_refused_by_source, needs_purged_logs
+from services.model.server_runs import is_same_run
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
-from services.planning.holdings import authored_by
-from services.planning.lost_data import describe_data_loss, parse_gtids_for, transactions_on
 from services.planning.rejoin.delete_gate import DeleteFacts, Identity
-from services.planning.reused_gtids import orphaned_transactions, purged_on
 from services.planning.semi_sync.commit_holders import (
     clients_of,
     has_reached_position,
@@ -68,7 +69,7 @@ def with_recorded_identity(replica: Instance, master: Instance) -> Instance | No
     A replica that is ahead of a restored master is excluded, because the master may have reused its GTIDs.
     So is a replica that was itself restored, perhaps to recover rows.
     """
-    member = master.membership.member(replica.key)
+    member = master.cluster_record.member(replica.key)
     if member is None or member.history is not History.SAME or member.was_restored:
         return None
     if replica.cluster_name != master.cluster_name:
@@ -77,7 +78,7 @@ def with_recorded_identity(replica: Instance, master: Instance) -> Instance | No
 
 
 def has_restarted_since(failed: Instance, returned: Instance) -> bool:
-    return abs(returned.started_at - failed.started_at) > 1
+    return not is_same_run(returned.started_at, failed.started_at)
 
 
 def why_commits_not_blocked(
@@ -162,7 +163,7 @@ def with_reused_gtids(
     """Add the transactions hidden by GTID reuse to the facts. ``frozen`` is from the server's failover."""
     if server.is_mariadb != master.is_mariadb:
         return facts
-    orphans, member = orphaned_transactions(server, master), master.membership.member(server.key)
+    orphans, member = orphaned_transactions(server, master), master.cluster_record.member(server.key)
     reused = orphans & facts.master_executed
     if frozen is not None:
         reused |= gtids_reused_since_failover(frozen, server, master)

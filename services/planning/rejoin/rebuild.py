@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from services.cluster_record.lost_data import parse_gtids_for, replicas_with_lost_data
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance
@@ -19,7 +20,6 @@ from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
 from services.planning.eligibility import promotion_rule_rank
 from services.planning.external_sources import detach_external_steps
-from services.planning.lost_data import parse_gtids_for, replicas_with_lost_data
 from services.planning.operations.control_replication import disable_source_step
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
@@ -151,7 +151,7 @@ def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:
     )
     is_comparable = not any(why_not_comparable(peer, master) for peer in others)
     has_all = is_comparable and not any(extra_transactions(peer, master) for peer in others)
-    return is_followed and has_all and not replicas_with_lost_data(master.membership)[0]
+    return is_followed and has_all and not replicas_with_lost_data(master.cluster_record)[0]
 
 
 def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers) -> None:

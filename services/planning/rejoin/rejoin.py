@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
+from services.cluster_record.reused_gtids import why_cannot_catch_up
 from services.model.cluster import Cluster
 from services.model.durability_policy import is_master_in_service
 from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
+from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.rejoin_state import (
@@ -23,12 +25,10 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow
 from services.planning.external_sources import detach_external_steps
-from services.planning.holdings import exclude_originated_on
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
-from services.planning.reused_gtids import why_cannot_catch_up
 from services.planning.scheduled_events import stop_scheduler_steps
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import (

@@ -12,6 +12,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
 
+from services.cluster_record.lost_data import describe_data_loss, master_before_data_loss
+from services.model.holdings import authored_by, empty_set_for, executed_by, replica_transactions
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, InstanceKey
@@ -23,8 +25,6 @@ from services.model.topology.binlog_readers import JUST_RESTARTED_SECONDS
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
-from services.planning.holdings import authored_by, empty_set_for, executed_by, replica_transactions
-from services.planning.lost_data import describe_data_loss, master_before_data_loss
 
 __all__ = [
     "Clients",

@@ -12,6 +12,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from services.cluster_record.lost_data import describe_data_loss
+from services.cluster_record.record import Role
+from services.cluster_record.write_gate import WriteReason, write_gate
 from services.model.channel import OFFLINE_ERRNOS
 from services.model.coordinates import IncomparableCoordinatesError
 from services.model.durability_policy import (
@@ -21,12 +24,10 @@ from services.model.durability_policy import (
 )
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.cluster_record import Role
 from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.fitness import is_offline
-from services.planning.lost_data import describe_data_loss
 from services.planning.operations.control_replication import set_replica_semi_sync
 from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, Step, in_sequence
@@ -53,7 +54,7 @@ from services.planning.semi_sync.replica_selection import (
 from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import AwaitOptions, BlockedOptions, ReadOnlyOptions
-from services.planning.write_gate import WriteReason, write_gate
+from services.planning.writable_steps import writable_step
 
 __all__ = ["due_plans"]
 
@@ -94,7 +95,7 @@ def due_plans(
 
 def _is_unconfirmed_master(master: Instance, cluster: Sequence[Instance]) -> bool:
     """Return whether the server is read-only, and either is not the recorded master or has lost data."""
-    own = master.membership.member(master.key)
+    own = master.cluster_record.member(master.key)
     is_other = own is None or own.role is not Role.MASTER
     return master.read_only and (is_other or bool(describe_data_loss(master, cluster)))
 
@@ -349,7 +350,7 @@ class _PolicyPlanner:
         yield self._plan(
             Transition.REOPEN,
             *(protection if needs_replicas else (self._record_step(record),)),
-            gate.step("make it writable again"),
+            writable_step(gate, "make it writable again"),
             *start_scheduler_steps(master, self._policy),
         )
 

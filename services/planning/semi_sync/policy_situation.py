@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from services.cluster_record.record import WriteState
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import (
     DurabilityPolicy,
@@ -14,8 +15,8 @@ from services.model.durability_policy import (
     is_unprotected,
 )
 from services.model.instance import CheckOutcome, Instance
-from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
+from services.model.server_runs import is_same_run
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
@@ -127,9 +128,9 @@ class Situation:
 
     def _lost_setting_on_restart(self, replica: Instance) -> bool:
         """Return whether a restart, rather than a DBA, has disabled semi-sync on a recorded replica."""
-        member = self._master.membership.member(replica.key)
+        member = self._master.cluster_record.member(replica.key)
         run = member.acknowledging_run if member is not None else 0
-        return bool(run) and abs(replica.started_at - run) > 1
+        return bool(run) and not is_same_run(replica.started_at, run)
 
     def may_join(self, replica: Instance) -> bool:
         is_paused = self.is_paused or is_excluded_from_automation(replica)
@@ -142,7 +143,7 @@ class Situation:
         """Return the durability record, weakened to reflect external changes to the servers."""
         master, record = self._master, self._record
         if record == NO_RECORD:
-            is_deliberate = master.read_only and master.membership.writes is not WriteState.WRITABLE
+            is_deliberate = master.read_only and master.cluster_record.writes is not WriteState.WRITABLE
             record = DurabilityRecord(
                 protection=Protection.PENDING,
                 full_count=max(server.durability.full_count for server in self._cluster),  # after a takeover

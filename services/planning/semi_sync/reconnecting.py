@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from services.cluster_record.write_gate import WriteReason, write_gate
 from services.model.channel import NETWORK_ERRNOS
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance, ThreadState
@@ -12,7 +13,6 @@ from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, Step, StepList
 from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
-from services.planning.write_gate import WriteReason, write_gate
 
 __all__ = ["RETRY_SECONDS", "awaits_reconnect", "reconnect_before_repair", "reconnect_step"]
 
@@ -35,7 +35,7 @@ def reconnect_before_repair(master: Instance, cluster: Sequence[Instance]) -> It
 
     They reconnect together, because the repair starts as soon as the first of them replicates.
     """
-    has_restarted = master.uptime_seconds < RETRY_SECONDS or master.membership.has_different_start_time(
+    has_restarted = master.uptime_seconds < RETRY_SECONDS or master.cluster_record.has_different_start_time(
         master.started_at
     )
     if not master.read_only or not has_restarted:

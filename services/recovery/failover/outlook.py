@@ -18,13 +18,13 @@ from services.changes.reasons import (
     blocked_by,
     recoveries_disabled_reason,
 )
+from services.cluster_record.updates import stray_members
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
-from services.planning.cluster_record_updates import stray_members
 from services.planning.failover.ahead_replicas import find_ahead_replicas
 from services.planning.failover.rehearsal import Rehearsal, rehearse
 from services.planning.failover.survival import OutagePrediction, Outcome, predict_outages

@@ -12,7 +12,7 @@ from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase, Recovery
 from services.planning.step_kinds import StepKind
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.coordinators import build_coordinator
@@ -63,7 +63,7 @@ class CoordinatorNode:
         store = await Store.open(order.database)
         try:
             if records_cluster and not await store.clusters.load():
-                await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
+                await store.clusters.create(StoredCluster(id=CLUSTER, master_key=order.failed))
             node = cls(harness, order, store)
             await node.coordinator.synchronise()
             try:

@@ -21,7 +21,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.journal.store_journal import FACTS_KIND
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.store import Store
 from tests.integration.failover.coordinator_node import CoordinatorNode, leader_options
 from tests.integration.failover.leader_scenario import LeaderScenario
@@ -102,7 +102,7 @@ async def hooked(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[Make
     """Yield a factory that is called as ``hooked(lambda h: {"PreFailoverProcesses": […]})``."""
     order = leader_options(harness, tmp_path)
     store = await Store.open(order.database)
-    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
+    await store.clusters.create(StoredCluster(id=CLUSTER, master_key=order.failed))
     created: list[CoordinatorNode] = []
 
     def make(hooks: Callable[[HookedNode], dict[str, Any]]) -> HookedNode:
@@ -505,7 +505,7 @@ def scenario(shared: ReusableTopology, tmp_path: Path) -> LeaderScenario:
 
     async def record_cluster() -> None:
         store = await Store.open(order.database)
-        await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
+        await store.clusters.create(StoredCluster(id=CLUSTER, master_key=order.failed))
         await store.close()
 
     asyncio.run(record_cluster())

@@ -23,7 +23,7 @@ from services.planning.operations.request import OperationRequest
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.errors import StoreFullError
 from tests.integration.failover.coordinator_node import CoordinatorNode
 from tests.support.changes.leader_process import CLUSTER
@@ -57,7 +57,7 @@ async def node(harness: RecoveryHarness, tmp_path: Path) -> AsyncIterator[Coordi
 
 
 async def record_cluster(node: CoordinatorNode) -> None:
-    await node.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=node.order.failed))
+    await node.store.clusters.create(StoredCluster(id=CLUSTER, master_key=node.order.failed))
 
 
 # While another recovery is running

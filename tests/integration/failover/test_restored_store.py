@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from services.model.records.cluster_record import Membership
+from services.cluster_record.stored_format import decode_record
 from services.store.schema import SETTINGS
 from tests.support.changes.dba_actions import commit, rows_of, run_command, stays_writable
 from tests.support.changes.healing import self_healing_cluster
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.long
 def is_recorded_with_semi_sync(node, master=None):
     with closing(sqlite3.connect(node.folder / "orchestray.db")) as store:
         rows = store.execute(f"SELECT value FROM {SETTINGS.name} WHERE name LIKE 'members:%'").fetchall()
-    records = (Membership.from_json(text) for (text,) in rows)
+    records = (decode_record(text) for (text,) in rows)
     return any(
         record.semi_sync[:1] == (True,) and (not master or record.master.port == master.port)
         for record in records

@@ -19,7 +19,7 @@ import pytest
 from services.host.times import utc_now
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.integration.failover.coordinator_node import leader_options
@@ -54,7 +54,7 @@ def scenario(shared: ReusableTopology, tmp_path: Path) -> LeaderScenario:
 
     async def record_cluster() -> None:
         store = await Store.open(order.database)
-        await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=order.failed))
+        await store.clusters.create(StoredCluster(id=CLUSTER, master_key=order.failed))
         await store.close()
 
     asyncio.run(record_cluster())

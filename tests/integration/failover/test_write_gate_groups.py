@@ -85,7 +85,7 @@ async def test_a_galera_cluster_that_replicates_from_the_master_does_not_block_f
         )
         async with live_node(everything, tmp_path) as node:
             await node.until(
-                lambda: len(node.views()) == 1 and len(node.seen(node.master).membership.members) == 5
+                lambda: len(node.views()) == 1 and len(node.seen(node.master).cluster_record.members) == 5
             )
             topology.master.kill()
             await node.until(lambda: node.messages_containing(f"promoted {replica.key}"))

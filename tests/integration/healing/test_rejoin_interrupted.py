@@ -23,7 +23,7 @@ from services.host.times import utc_now
 from services.model.records.recoveries import MASTER_RECOVERY, AnalysisEntry, DeposedMaster, Recovery
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
 from tests.support.changes.leader_process import CLUSTER, LeaderOptions
@@ -119,7 +119,7 @@ def scenario(topology: MySQLTopology, tmp_path: Path) -> RejoinScenario:
 
     async def depose() -> None:
         store = await Store.open(order.database)
-        await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=old.key))
+        await store.clusters.create(StoredCluster(id=CLUSTER, master_key=old.key))
         found = AnalysisEntry(
             analyzed_instance_key=old.key, analysis="DeadMaster", cluster_name="", cluster_id=CLUSTER
         )

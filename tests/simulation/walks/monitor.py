@@ -81,7 +81,7 @@ class Monitor:
         await self.store_sync.identify(self.topology)
         await self.store_sync.clusters.record_external_changes(self.topology)
         await untag_reinstalled(self._store, self.topology, self.inventory.registered, self._is_empty)
-        await self.store_sync.save_memberships()
+        await self.store_sync.save_cluster_records()
 
     async def _is_empty(self, key: InstanceKey) -> bool:
         return not self._site.by_key[key].executed
@@ -169,7 +169,7 @@ class Monitor:
 
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
         self.inventory.set_write_state(key, self._now(), is_writable=is_writable)
-        self._spawn(self.store_sync.save_memberships())
+        self._spawn(self.store_sync.save_cluster_records())
 
     def identified(self, _master: InstanceKey, _message: str) -> None:
         self._spawn(self.synchronise())

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from services.planning import write_gate
+from services.cluster_record import write_gate
 from services.planning.rejoin import delete_gate
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.walks.frozen import FrozenWalk, find_frozen

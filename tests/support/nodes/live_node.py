@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from services.changes.cluster_view import ClusterView
+from services.cluster_record.updates import stray_members
 from services.config import Settings, settings_for_demo
 from services.healing.self_healing import SelfHealing
 from services.host.times import utc_now
@@ -25,10 +26,9 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.store_sync import StoreSync
 from services.mysql.watcher import Watcher, WatchPolicy
 from services.operations.service import OperationService
-from services.planning.cluster_record_updates import stray_members
 from services.policies.polling import inventory_policy, login, watch_policy
 from services.sandbox.topology import MySQLTopology
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.coordinators import build_coordinator
@@ -78,7 +78,7 @@ class LiveNode:
 
     async def start(self) -> None:
         await self.coordinator.synchronise()
-        await self.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=self.master))
+        await self.store.clusters.create(StoredCluster(id=CLUSTER, master_key=self.master))
         await self._store_sync.load()
         policy = watch_policy(self.settings)
         for key in self.keys:
@@ -128,7 +128,7 @@ class LiveNode:
         while True:
             await asyncio.sleep(1.0)
             self.analyze_now()
-            await self._store_sync.save_memberships()
+            await self._store_sync.save_cluster_records()
             await self.coordinator.resume_open()
             if await self._store_sync.clusters.record_external_changes(
                 self.inventory.topology(time.monotonic())

@@ -76,7 +76,7 @@ def test_a_cluster_is_analysed_only_after_its_record_was_updated():
     inventory.findings(time.monotonic(), ())
     analysed = {name.replace("master", "id") for name in analysis_codes(inventory)}
     assert analysed
-    assert inventory.memberships.backlog.keys() == {f"id{number}" for number in CLUSTERS} - analysed
+    assert inventory.cluster_records.backlog.keys() == {f"id{number}" for number in CLUSTERS} - analysed
 
 
 async def test_outdated_findings_never_reach_the_leader():

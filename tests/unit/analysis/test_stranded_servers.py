@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from services.cluster_record.record import ClusterRecord, Member, Role, WriteState
 from services.model.instance import CheckOutcome, Instance
-from services.model.records.cluster_record import Member, Membership, Role, WriteState
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity
@@ -28,8 +28,10 @@ def _executed(numbers: str) -> dict[str, Any]:
 
 def _master(*facts: dict[str, Any], has_left: bool = False) -> Instance:
     members = Member(key=key("a"), server_uuid="a", has_left=has_left), Member(key=key("m"), role=Role.MASTER)
-    record = Membership(master=key("m"), members=members, writes=WriteState.WRITABLE, gtid_set=f"{_UUID}:1-5")
-    return server("m", "", _executed("1-5"), *facts, membership=record)
+    record = ClusterRecord(
+        master=key("m"), members=members, writes=WriteState.WRITABLE, gtid_set=f"{_UUID}:1-5"
+    )
+    return server("m", "", _executed("1-5"), *facts, cluster_record=record)
 
 
 def _commands(name: str, *servers: Instance) -> list[str]:

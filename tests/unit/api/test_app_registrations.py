@@ -12,7 +12,7 @@ import pytest
 from services.host.times import add_seconds, seconds_until, utc_now
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.store import Store
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import ALONE, NOW, R1, R2, M, MemoryNode, fleet, master, replica
@@ -236,7 +236,7 @@ async def test_a_promotion_rule_from_a_query_is_listed_instead_of_the_registered
 
 
 async def test_a_cluster_alias_can_be_set_and_reset(node: MemoryNode, http: httpx.AsyncClient) -> None:
-    await node.store.clusters.create(ClusterRecord(id="c-orders", master_key=M))
+    await node.store.clusters.create(StoredCluster(id="c-orders", master_key=M))
     for given, kept in (("shop%0A", "shop"), ("", "")):
         assert await get_details(http, f"set-cluster-alias/{M}?alias={given}") is None
         (record,) = await node.store.clusters.load()

@@ -74,7 +74,7 @@ NOT_ON_THE_WIRE = {
     "former_master_key",
     "is_distant",
     "durability",
-    "membership",
+    "cluster_record",
     "group_state",
     "configured_group",
     "has_group_quorum",

@@ -15,6 +15,7 @@ from api.replies import JsonText, envelope_json
 from api.wire.codecs import dumps
 from api.wire.instance_cache import InstanceJsonCache
 from api.wire.instances import INSTANCE_JSON, JsonWriter, instance_to_wire
+from services.cluster_record.record import ClusterRecord
 from services.model.abilities import Feature
 from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
@@ -22,7 +23,6 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.external_channel import ExternalChannel
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Membership
 from services.model.records.departure import Departure, Position
 from services.model.records.durability_record import DurabilityRecord
 from services.model.reported_replica import DumpThread, ReportedReplica
@@ -60,7 +60,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     tuple[ExternalChannel, ...]: st.just(()),
     tuple[ScheduledEvent, ...]: st.lists(st.builds(ScheduledEvent, _TEXTS, _TEXTS), max_size=2).map(tuple),
     DurabilityRecord: st.builds(DurabilityRecord, wait_count=_WHOLE),
-    Membership: st.just(Membership()),
+    ClusterRecord: st.just(ClusterRecord()),
     ThreadState: st.sampled_from(ThreadState),
     CheckOutcome: st.sampled_from(CheckOutcome),
     CommitWait | None: st.none() | st.builds(CommitWait, st.sampled_from(WaitCause), _WHOLE, _WHOLE),

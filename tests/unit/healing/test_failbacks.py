@@ -7,15 +7,15 @@ from types import SimpleNamespace
 
 import pytest
 
+from services.cluster_record.record import ClusterRecord, Member, WriteState
 from services.healing import failbacks
 from services.healing.failbacks import confirm_failback
 from services.model.instance import CheckOutcome, Instance
-from services.model.records.cluster_record import Member, Membership, WriteState
 from tests.unit.planning.builders import healthy_replica, key, master
 
 DEPOSED = master(checked_at=1.0)
-RECORD = Membership(master=key("a"), members=(Member(key=key("b")),), writes=WriteState.WRITABLE)
-UNPOLLED_SUCCESSOR = Instance(key=key("a"), membership=RECORD)
+RECORD = ClusterRecord(master=key("a"), members=(Member(key=key("b")),), writes=WriteState.WRITABLE)
+UNPOLLED_SUCCESSOR = Instance(key=key("a"), cluster_record=RECORD)
 DEAD_SUCCESSOR = replace(UNPOLLED_SUCCESSOR, checked_at=1.0, last_check_outcome=CheckOutcome.REFUSED)
 UNPOLLED_REPLICA = Instance(key=key("b"))
 FOLLOWER = healthy_replica("b", checked_at=1.0)

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
+from services.cluster_record.record import ClusterRecord, Member, Role, WriteState
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Member, Membership, Role, WriteState
 from services.model.records.recoveries import DeposedMaster
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.store import Store
 from tests.unit.monitoring.stored_cluster import (
     CLUSTER,
@@ -49,7 +49,7 @@ class StoreSyncNode:
         self.messages.append(text)
 
     async def start(self, *, seen_again: bool = True) -> None:
-        await self.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+        await self.store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
         deposed = DeposedMaster(
             cluster_id=CLUSTER,
             key=OLD,
@@ -130,7 +130,7 @@ async def test_a_master_stays_deposed_unless_it_is_a_working_read_only_replica(
 async def test_a_read_only_replica_in_another_cluster_is_no_longer_deposed(
     node: StoreSyncNode, instead: dict[str, object], is_ended: bool
 ) -> None:
-    await node.store.clusters.create(ClusterRecord(id="another", master_key=OTHER))
+    await node.store.clusters.create(StoredCluster(id="another", master_key=OTHER))
     await node.start()
     await node.observe(master(NEW), master(OTHER), replace(replica(OLD, of=OTHER), **instead))
     assert await node.deposed() == ([] if is_ended else [OLD])
@@ -177,7 +177,7 @@ async def test_a_follower_reports_the_leaders_promotion_once(tmp_path: Path) -> 
     messages: list[str] = []
     store_sync = StoreSync(store, Inventory(InventoryPolicy()), lambda _kind, text, *_: messages.append(text))
     try:
-        await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+        await store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
         await store_sync.load()
         deposed = DeposedMaster(
             cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until=UTC, term=1, recovery_uid="1"
@@ -236,12 +236,12 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
         Member(key=NEW, role=Role.REPLICA),
         Member(key=OTHER, role=Role.REPLICA, is_detached=True),
     )
-    await node.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
-    await node.store.clusters.create(ClusterRecord(id="detached", master_key=OTHER))
+    await node.store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
+    await node.store.clusters.create(StoredCluster(id="detached", master_key=OTHER))
     await store_instances(node.store, master(OLD), replica(NEW), replace(master(OTHER), read_only=True))
     await node.store_sync.load()
-    record = Membership(master=OLD, members=members, writes=WriteState.WRITABLE)
-    node.inventory.memberships.adopt(CLUSTER, record)
+    record = ClusterRecord(master=OLD, members=members, writes=WriteState.WRITABLE)
+    node.inventory.cluster_records.adopt(CLUSTER, record)
     node.inventory.findings(1.0)
 
     await node.observe(master(NEW), replica(OTHER, of=NEW))

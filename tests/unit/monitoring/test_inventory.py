@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from services.cluster_record.record import ClusterRecord, Member
 from services.model.channel import Channel, ChannelTls
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Member, Membership
 from services.model.topology.tree import ClusterIdentity
 from services.monitoring.instance_json import instance_from_json, instance_to_json, lasting_facts
 from services.monitoring.inventory import Inventory
@@ -235,7 +235,7 @@ def test_after_a_restore_of_the_store_a_dead_master_waits_for_all_possible_repli
     inventory.set_identities([ClusterIdentity(id="c", master_key=MASTER)])
     if has_record:
         members = tuple(Member(key=key) for key in (MASTER, REPLICA, LEAF))
-        inventory.memberships.adopt("c", Membership(members=members, master=MASTER))
+        inventory.cluster_records.adopt("c", ClusterRecord(members=members, master=MASTER))
     inventory.observe([failed(MASTER), ok(Instance(key=REPLICA, master_key=MASTER))], now=100.0, utc=UTC)
     topology = inventory.topology(100.0)
     awaited = inventory.polls.awaiting_first_poll(topology.cluster_of(MASTER), topology, 100.0)

@@ -18,7 +18,7 @@ from services.model.records.registrations import CandidateRule, Downtime
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
-from services.store.clusters import ClusterRecord
+from services.store.clusters import StoredCluster
 from services.store.store import Store
 from tests.unit.monitoring.stored_cluster import (
     CLUSTER,
@@ -177,7 +177,7 @@ async def test_a_promotion_is_not_undone_by_a_synchronisation_that_read_before_i
     inventory, store_sync = make_node(store)
     await store_sync.load()
     observe(inventory, master(), replica(NEW))
-    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
     await store_sync.synchronise()
 
     read = store_sync.clusters.read
@@ -198,7 +198,7 @@ async def test_a_promotion_is_not_undone_by_a_synchronisation_that_read_before_i
 async def test_a_promoted_server_that_has_not_been_polled_since_is_the_master(store: Store) -> None:
     inventory, store_sync = make_node(store)
     observe(inventory, master(), replica(NEW), replica(OTHER))
-    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
     await store_sync.synchronise()
     store_sync.clusters.promoted(CLUSTER, OLD, NEW)
     observe(inventory, replica(OTHER, of=NEW), now=2.0)
@@ -218,7 +218,7 @@ async def test_a_restart_restores_the_new_master_even_if_its_stored_state_predat
     store: Store,
 ) -> None:
     await store_instances(store, master(), replica(NEW), replace(replica(OTHER), master_key=NEW))
-    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
     deposed = DeposedMaster(
         cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until="2100-01-01T00:00:00Z", term=1, recovery_uid="1:a"
     )
@@ -235,7 +235,7 @@ async def test_a_restart_restores_the_new_master_even_if_its_stored_state_predat
 async def test_stored_state_that_is_newer_than_a_promotion_is_kept(store: Store) -> None:
     """The promoted server has since been made a replica of a third server."""
     await store_instances(store, master(), replica(NEW, of=OTHER), master(OTHER))
-    await store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
     deposed = DeposedMaster(
         cluster_id=CLUSTER, key=OLD, deposed_at=UTC, until="2100-01-01T00:00:00Z", term=1, recovery_uid="1:a"
     )

@@ -4,18 +4,18 @@ from dataclasses import replace
 
 from services.analysis import AnalysisPolicy
 from services.analysis.restored_masters import check_write_gate
+from services.cluster_record.updates import stray_members
+from services.cluster_record.write_gate import WriteReason
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.keys import NO_KEY
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
-from services.planning.cluster_record_updates import stray_members
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
 from services.planning.operations.kinds import plan_operation
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.step_kinds import StepKind
-from services.planning.write_gate import WriteReason
 from tests.unit.planning import builders
 from tests.unit.planning.builders import key, transactions
 

@@ -2,14 +2,14 @@
 
 from dataclasses import replace
 
+from services.cluster_record.stored_format import decode_record
+from services.cluster_record.write_gate import Condition, WriteReason
 from services.model.durability_policy import DurabilityPolicy
 from services.model.external_channel import ExternalChannel
-from services.model.records.cluster_record import Membership
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.plan import Refusal
 from services.planning.rollback import plan_rollback
 from services.planning.step_kinds import StepKind
-from services.planning.write_gate import Condition, WriteReason
 from tests.unit.planning.builders import UUIDS, key
 from tests.unit.planning.recorded_site import BOOTED, Site, makes_writable
 
@@ -26,7 +26,7 @@ def test_a_migration_master_that_restarts_read_only_is_not_a_standby():
     assert (
         not site.failed_conditions() and makes_writable(site.failover()) and attaches_channel(site.failover())
     )
-    assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
+    assert decode_record(site["m"].cluster_record.to_json()) == site["m"].cluster_record
 
 
 def test_a_standby_that_restarts_writable_remains_a_standby():

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from services.cluster_record.record import ClusterRecord, Member, Role
 from services.model.keys import InstanceKey
-from services.model.records.cluster_record import Member, Membership, Role
 from services.planning.eligibility import restrict_to_co_master
 from services.planning.failover.orphans import NO_ROUNDS
 from services.planning.failover.read_only_master import plan_make_writable
@@ -22,11 +22,13 @@ from tests.unit.planning.builders import (
     servers_of,
 )
 
-RECORDED = Membership(master=key("m"), members=(Member(key=key("m"), role=Role.MASTER),))
+RECORDED = ClusterRecord(master=key("m"), members=(Member(key=key("m"), role=Role.MASTER),))
 
 
 def test_a_read_only_master_is_made_writable() -> None:
-    plan = plan_make_writable(key("m"), servers_of(master(read_only=True, membership=RECORDED)), NO_ROUNDS)
+    plan = plan_make_writable(
+        key("m"), servers_of(master(read_only=True, cluster_record=RECORDED)), NO_ROUNDS
+    )
     assert [step.kind for step in plan.steps] == [StepKind.OPEN]
     assert plan.successor == key("m")
 
@@ -35,7 +37,7 @@ def test_a_deposed_or_detached_master_stays_read_only() -> None:
     deposed = plan_make_writable(
         key("m"), servers_of(master(read_only=True)), NO_ROUNDS
     )  # the record names another master
-    detached = master(read_only=True, master_key=InstanceKey("//x", 3306), membership=RECORDED)
+    detached = master(read_only=True, master_key=InstanceKey("//x", 3306), cluster_record=RECORDED)
     left = plan_make_writable(key("m"), servers_of(detached), NO_ROUNDS)
     assert not deposed.steps and not left.steps
     assert "not the recorded" in deposed.left_out[key("m")]

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from services.model.durability_policy import DurabilityPolicy
-from services.model.records.cluster_record import (
-    NO_MEMBERSHIP,
+from services.cluster_record.record import (
+    NO_CLUSTER_RECORD,
 )
+from services.model.durability_policy import DurabilityPolicy
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
@@ -65,5 +65,5 @@ def test_the_downtime_of_a_lost_server_does_not_pause_its_protection_once_it_is_
 
 def test_a_read_only_root_that_is_not_the_recorded_master_is_left_alone():
     site = Site()
-    root = replace(site["m"], read_only=True, membership=NO_MEMBERSHIP)
+    root = replace(site["m"], read_only=True, cluster_record=NO_CLUSTER_RECORD)
     assert not list(due_plans(root, site.cluster[0], DurabilityPolicy(name="lossless")))

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from services.cluster_record.record import ClusterRecord, Member, Role
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
-from services.model.records.cluster_record import Member, Membership, Role
 from services.model.rejoin_state import rejoin_advice
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.kinds import plan_operation
@@ -137,8 +137,8 @@ def test_an_old_master_whose_gtid_history_was_reset_is_refused() -> None:
 
 
 def test_an_old_master_with_a_current_copy_of_the_data_rejoins() -> None:
-    record = Membership(members=(Member(key=key("m"), role=Role.MASTER, was_restored=True),))
-    old, new = master("m:1-5 a:1-7", server_uuid=UUIDS["x"]), successor(membership=record)
+    record = ClusterRecord(members=(Member(key=key("m"), role=Role.MASTER, was_restored=True),))
+    old, new = master("m:1-5 a:1-7", server_uuid=UUIDS["x"]), successor(cluster_record=record)
     assert isinstance(rejoin_plan(old, new, successors_replica(), had="m:1-5"), Plan)
     assert "-c rejoin" in rejoin_advice(old, new)
     assert isinstance(rejoin_plan(master("m:1-3"), new, successors_replica(), had="m:1-5"), Refusal)

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from services.cluster_record.lost_data import parse_gtids_for, transactions_on
+from services.cluster_record.record import ClusterRecord, Member
 from services.model.gtid_text import format_gtids
+from services.model.holdings import authored_by, exclude_originated_on
 from services.model.instance import Instance
-from services.model.records.cluster_record import Member, Membership
 from services.model.rejoin_state import skipped_transactions
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
-from services.planning.holdings import authored_by, exclude_originated_on
-from services.planning.lost_data import parse_gtids_for, transactions_on
 
 __all__ = [
     "orphaned_transactions",
@@ -41,7 +41,7 @@ def purged_on(server: Instance) -> TransactionSet:
 
 def orphaned_transactions(server: Instance, master: Instance) -> TransactionSet:
     """Return the server's transactions that the cluster record lists as lost by their originating server."""
-    member = master.membership.member(server.key)
+    member = master.cluster_record.member(server.key)
     return parse_gtids_for(master, member.orphaned_gtids if member is not None else "") & transactions_on(
         server, master
     )
@@ -85,7 +85,7 @@ def _shows_loss(author: Instance, holder: Instance, master: Instance) -> bool:
     return author.read_only and (is_settled or holder.master_key == master.key)
 
 
-def swap_orphans_on_promotion(record: Membership, promoted: Instance) -> Membership:
+def swap_orphans_on_promotion(record: ClusterRecord, promoted: Instance) -> ClusterRecord:
     """Mark the newer transactions as orphans if the new master has the older ones under the same GTIDs."""
     own = record.member(promoted.key)
     if own is None or not own.are_gtids_reused:

@@ -5,22 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from services.model.gtid import GtidSet, GtidSyntaxError
-from services.model.gtid_text import format_gtids, parse_gtids
-from services.model.instance import Instance
-from services.model.instance_fields import with_fields
-from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.records.cluster_record import (
+from services.cluster_record.record import (
+    ClusterRecord,
     History,
     Member,
-    Membership,
     Role,
     WriteState,
 )
+from services.model.gtid import GtidSet, GtidSyntaxError
+from services.model.gtid_text import format_gtids, parse_gtids
+from services.model.holdings import authored_by, replica_transactions
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.rejoin_state import is_refused_by_source
+from services.model.server_runs import is_same_run
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.holdings import authored_by, replica_transactions
 
 __all__ = [
     "clear_error_1236",
@@ -73,7 +74,7 @@ def extra_writes_from(author: Instance, holder: Instance, master: Instance) -> T
 
 def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
     """Return whether a replica was made writable after the master, and has writes that the master lacks."""
-    was_seen = master.membership.writes is not WriteState.NEVER
+    was_seen = master.cluster_record.writes is not WriteState.NEVER
     is_new = was_seen and not replica.read_only and not member.is_writable and not replica.in_group
     return (member.was_promoted or is_new) and bool(extra_writes_from(replica, replica, master))
 
@@ -84,7 +85,7 @@ def role_elsewhere(server: Instance, master: Instance, other: Instance) -> Role 
     A former master keeps its role if ``other`` is writable. A replica keeps it only below a master that lacks
     the cluster's data, and then also if ``other`` is read-only merely because it has restarted.
     """
-    record = other.membership
+    record = other.cluster_record
     member = record.member(server.key)
     if member is None or server.key == other.key or not shares_history(server, record):
         return None
@@ -95,7 +96,7 @@ def role_elsewhere(server: Instance, master: Instance, other: Instance) -> Role 
     return member.role if is_below_stranger and is_in_use and not member.has_left else None
 
 
-def has_lossless_ended(master: Instance, record: Membership) -> bool:
+def has_lossless_ended(master: Instance, record: ClusterRecord) -> bool:
     """Return whether the record shows lossless semi-sync settings that the master no longer has."""
     recorded = record.semi_sync_fields
     if not recorded.get("semi_sync_master_enabled") or has_lossless_settings(master):
@@ -105,33 +106,33 @@ def has_lossless_ended(master: Instance, record: Membership) -> bool:
 
 def has_restarted_without_lossless(master: Instance) -> bool:
     """Return whether a master has lost its lossless settings, and has not been writable since."""
-    return master.read_only and has_lossless_ended(master, master.membership)
+    return master.read_only and has_lossless_ended(master, master.cluster_record)
 
 
 def has_lost_transactions(before: Instance, after: Instance) -> bool:
     """Return whether a server has fewer transactions after a restart, or while it received none."""
     was_closed = before.read_only and after.read_only and after.seen_at > before.seen_at
     was_stopped = (before.is_replica or was_closed) and not before.replication_running
-    if abs(after.started_at - before.started_at) <= 1 and not was_stopped:
+    if is_same_run(after.started_at, before.started_at) and not was_stopped:
         return False
     return bool(parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed))
 
 
 def may_be_in_errant_reset(before: Instance, after: Instance) -> bool:
     """Return whether a poll may have fallen between a binary log reset and the setting of gtid_purged."""
-    is_idle = after.read_only and not after.is_replica and abs(after.started_at - before.started_at) <= 1
+    is_idle = after.read_only and not after.is_replica and is_same_run(after.started_at, before.started_at)
     return is_idle and not after.is_mariadb and bool(before.executed) and not after.executed
 
 
-def has_only_dropped_extra(before: Instance, after: Instance, record: Membership) -> bool:
+def has_only_dropped_extra(before: Instance, after: Instance, record: ClusterRecord) -> bool:
     """Return whether a running server has lost only GTIDs that its master lacks, as in an errant reset."""
-    if abs(after.started_at - before.started_at) > 1 or after.is_mariadb or record.master == after.key:
+    if not is_same_run(after.started_at, before.started_at) or after.is_mariadb or record.master == after.key:
         return False
     lost = parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed)
     return shares_history(after, record) and not lost & parse_gtids_for(after, record.gtid_set)
 
 
-def was_reloaded(before: Instance, after: Instance, record: Membership) -> bool:
+def was_reloaded(before: Instance, after: Instance, record: ClusterRecord) -> bool:
     """Return whether someone has begun to load a dump into a running MySQL server that used to be the master.
 
     A dump sets gtid_purged before its first row. An errant reset sets it too, but adds nothing to the
@@ -149,18 +150,22 @@ def was_reloaded(before: Instance, after: Instance, record: Membership) -> bool:
 def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:
     """Return whether a member was promoted without being noticed, while the master was down."""
     is_root = member.is_unconfirmed and not server.read_only and not server.replication_running
-    is_member = is_root and is_recorded_server(server, member, master.membership)
+    is_member = is_root and is_recorded_server(server, member, master.cluster_record)
     return is_member and bool(extra_writes_from(server, server, master))
 
 
-def records_of(root: Instance, servers: Iterable[Instance]) -> list[Membership]:
+def records_of(root: Instance, servers: Iterable[Instance]) -> list[ClusterRecord]:
     """Return a root's cluster record, and that of any master which a restore has made its replica again."""
     below = (s for s in servers if s.cluster_name == root.cluster_name and s.key != root.key and s.is_replica)
-    others = (s.membership for s in below if s.membership.master == s.key and s.membership.member(root.key))
-    return [root.membership, *others]
+    others = (
+        s.cluster_record
+        for s in below
+        if s.cluster_record.master == s.key and s.cluster_record.member(root.key)
+    )
+    return [root.cluster_record, *others]
 
 
-def shares_history(server: Instance, record: Membership) -> bool:
+def shares_history(server: Instance, record: ClusterRecord) -> bool:
     return bool(parse_gtids_for(server, server.executed) & parse_gtids_for(server, record.gtid_set))
 
 
@@ -169,13 +174,13 @@ def may_succeed_unasked(successor: Instance, master: Instance) -> bool:
 
     While a DBA reloads a replica from a dump, the replica is writable and the master may be read-only.
     """
-    member = master.membership.member(successor.key)
+    member = master.cluster_record.member(successor.key)
     if member is not None and member.was_restored and master.is_last_check_valid:
         return False
     is_rival = member is not None and is_second_writer(successor, member, master)
     if is_rival and not _started_during_outage(successor, master):
         return False  # both may have taken writes at once, and only an operator can choose which to keep
-    history = parse_gtids_for(successor, master.membership.gtid_set or master.executed)
+    history = parse_gtids_for(successor, master.cluster_record.gtid_set or master.executed)
     return not history or bool(history & parse_gtids_for(successor, successor.executed))
 
 
@@ -184,7 +189,7 @@ def _started_during_outage(server: Instance, master: Instance) -> bool:
     return is_down and server.uptime_seconds < server.seen_at - master.seen_at
 
 
-def is_recorded_server(server: Instance, member: Member, record: Membership) -> bool:
+def is_recorded_server(server: Instance, member: Member, record: ClusterRecord) -> bool:
     """Return whether the server is the recorded member or has a copy of the cluster's data."""
     if server.server_uuid == member.server_uuid and (server.server_uuid or not record.gtid_set):
         return True
@@ -192,9 +197,9 @@ def is_recorded_server(server: Instance, member: Member, record: Membership) -> 
 
 
 def describe_data_loss(
-    master: Instance, servers: Iterable[Instance], record: Membership | None = None
+    master: Instance, servers: Iterable[Instance], record: ClusterRecord | None = None
 ) -> str:
-    record = record or master.membership
+    record = record or master.cluster_record
     recorded = record.member(master.key)
     if recorded is None or record.master != master.key:
         return ""
@@ -218,7 +223,7 @@ def describe_data_loss(
     return ""
 
 
-def in_deleted_domains(replica: Instance, master: Instance, record: Membership) -> TransactionSet:
+def in_deleted_domains(replica: Instance, master: Instance, record: ClusterRecord) -> TransactionSet:
     """Return the part of a MariaDB replica's position that remains after ``DELETE_DOMAIN_ID``."""
     position = parse_gtids_for(master, replica.gtid_slave_pos)
     in_use = parse_gtids_for(master, f"{record.gtid_set},{master.executed},{replica.gtid_binlog_state}")
@@ -238,7 +243,7 @@ def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
     return ""
 
 
-def replicas_with_lost_data(record: Membership) -> tuple[list[Member], bool]:
+def replicas_with_lost_data(record: ClusterRecord) -> tuple[list[Member], bool]:
     """Return the replicas that have data which a writable master lost, and whether all replicas do."""
     replicas = [member for member in record.members if member.role is Role.REPLICA and not member.is_detached]
     ahead = [member for member in replicas if member.history is not History.SAME]
@@ -247,7 +252,7 @@ def replicas_with_lost_data(record: Membership) -> tuple[list[Member], bool]:
 
 def master_before_data_loss(master: Instance) -> Instance:
     """Return the master's recorded state from before it lost data, which its successor has to match."""
-    record = master.membership
+    record = master.cluster_record
     recorded = record.member(master.key)
     assert recorded is not None, "only the record can show a loss"
     gtids = "gtid_binlog_state" if master.is_mariadb else "executed_gtid_set"

@@ -11,7 +11,7 @@ from services.store.database import StorePart
 from services.store.rows import upsert
 from services.store.schema import CLUSTERS, SETTINGS
 
-__all__ = ["MembershipStore", "delete_membership"]
+__all__ = ["ClusterRecordStore", "delete_cluster_record"]
 
 _PREFIX = "members:"
 _PART_CHARACTERS = 60_000
@@ -19,7 +19,7 @@ _PART_CHARACTERS = 60_000
 _ALL = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%")).order_by(SETTINGS.c.name)
 
 
-class MembershipStore(StorePart):
+class ClusterRecordStore(StorePart):
     async def put(self, records: Sequence[tuple[str, str]]) -> None:
         """Store cluster records, given as (cluster id, JSON) pairs. Forgotten clusters are skipped."""
 
@@ -28,7 +28,7 @@ class MembershipStore(StorePart):
             known = set(connection.execute(select(CLUSTERS.c.id).where(wanted)).scalars())
             for cluster_id, text in records:
                 if cluster_id in known:
-                    delete_membership(connection, cluster_id)
+                    delete_cluster_record(connection, cluster_id)
                     upsert(connection, SETTINGS, _split_into_rows(cluster_id, text))
 
         await self._database.write(work)
@@ -45,7 +45,7 @@ class MembershipStore(StorePart):
         return await self._database.read(work)
 
 
-def delete_membership(connection: Connection, cluster_id: str) -> None:
+def delete_cluster_record(connection: Connection, cluster_id: str) -> None:
     name = f"{_PREFIX}{cluster_id}:"
     connection.execute(delete(SETTINGS).where(SETTINGS.c.name.between(f"{name}000", f"{name}999")))
 

@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from services.cluster_record.reused_gtids import update_orphaned_gtids
+from services.cluster_record.stored_format import decode_record
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, ThreadState
-from services.model.records.cluster_record import Membership
 from services.model.rejoin_state import rejoin_advice
 from services.model.topology.aliases import REBUILDING
 from services.planning.failover.frozen_cluster import FrozenCluster
@@ -18,7 +19,6 @@ from services.planning.rejoin.delete_evidence import (
 )
 from services.planning.rejoin.delete_gate import Condition, DeleteFacts, delete_gate
 from services.planning.rejoin.rejoin import extra_transactions
-from services.planning.reused_gtids import update_orphaned_gtids
 from tests.unit.planning import builders
 from tests.unit.planning.builders import UUIDS, key, shorten_gtids, transactions
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site
@@ -62,7 +62,7 @@ def test_reused_gtids_stay_known_after_the_restored_master_has_passed_them():
     assert reused(site, "a") == "m:3-5"
     assert {Condition.SAVED, Condition.UNACKNOWLEDGED} <= delete_gate(delete_facts(site, "a")).refused.keys()
     assert "-c rebuild" in rejoin_advice(site["a"], site["m"]) and extra_transactions(site["a"], site["m"])
-    assert Membership.from_json(site["m"].membership.to_json()) == site["m"].membership
+    assert decode_record(site["m"].cluster_record.to_json()) == site["m"].cluster_record
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_empty_transactions_are_not_advised_for_gtids_that_the_master_has_reused
 def test_a_rebuild_clears_the_record_of_reused_gtids():
     site = site_with_restored_master()
     site.set("m", "m:1-9", read_only=False)
-    member = site["m"].membership.member(key("a"))
+    member = site["m"].cluster_record.member(key("a"))
     server = replace(site["a"], downtime_reason=REBUILDING)
     assert not update_orphaned_gtids(member, server, site["m"], (), has_lost=False).orphaned_gtids
 

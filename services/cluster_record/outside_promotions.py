@@ -4,11 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
-from services.model.records.cluster_record import ClusterKind, Member, Membership, Role, WriteState
-from services.model.topology.tree import Topology
-from services.planning.lost_data import (
+from services.cluster_record.lost_data import (
     has_taken_over,
     is_recorded_server,
     may_succeed_unasked,
@@ -16,13 +12,17 @@ from services.planning.lost_data import (
     shares_history,
     transactions_on,
 )
+from services.cluster_record.record import ClusterKind, ClusterRecord, Member, Role, WriteState
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.topology.tree import Topology
 
 __all__ = ["find_manual_promotion", "why_cannot_follow_promotion"]
 
 
 def find_manual_promotion(master: Instance, topology: Topology) -> InstanceKey | None:
     """Return the writable root that has replaced the recorded master, once the members replicate from it."""
-    record = master.membership
+    record = master.cluster_record
     if record.kind in (ClusterKind.GROUP, ClusterKind.GALERA):  # a former primary must not be fenced
         return None
     root = _writable_root(master, topology)
@@ -35,7 +35,7 @@ def find_manual_promotion(master: Instance, topology: Topology) -> InstanceKey |
 
 
 def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology) -> str:
-    record = old.membership
+    record = old.cluster_record
     cluster = topology.cluster_of(new.key)
     has_member = cluster is not None and any(map(record.member, cluster.instance_keys))
     is_group = old.in_group or record.kind in (ClusterKind.GROUP, ClusterKind.GALERA)
@@ -76,7 +76,7 @@ def _has_left(replica: Instance, master: Instance) -> bool:
 
 def _promoted_replica(master: Instance, topology: Topology) -> InstanceKey | None:
     """Return the master's last replica if it takes the writes, as after RESET REPLICA without ALL."""
-    record, direct = master.membership, topology.replicas_of(master.key)
+    record, direct = master.cluster_record, topology.replicas_of(master.key)
     if not _is_out(master) or record.kind is ClusterKind.STANDBY:
         return None
     replicas = [peer for peer in direct if peer.is_last_check_valid or master.is_last_check_valid]
@@ -94,7 +94,7 @@ def _promoted_replica(master: Instance, topology: Topology) -> InstanceKey | Non
 
 
 def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | None:
-    record = master.membership
+    record = master.cluster_record
     # Ignore detached read-only members and their replicas: they replicate from neither master.
     members = [
         server
@@ -119,20 +119,20 @@ def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | Non
     return root.key if is_followed or (is_new and record.kind is not ClusterKind.STANDBY) else None
 
 
-def _recorded_as(root: Instance, record: Membership) -> Member | None:
+def _recorded_as(root: Instance, record: ClusterRecord) -> Member | None:
     """Return the server's entry in the record, or None if it has none or is a stranger at that address."""
     member = record.member(root.key)
     is_stranger = member is not None and record.gtid_set and not is_recorded_server(root, member, record)
     return None if is_stranger else member
 
 
-def _continues_cluster(root: Instance, record: Membership) -> bool:
+def _continues_cluster(root: Instance, record: ClusterRecord) -> bool:
     """Return whether an unrecorded server continues this cluster, rather than heading a separate one."""
-    is_split_off = root.membership.member(record.master) is not None
+    is_split_off = root.cluster_record.member(record.master) is not None
     return record.writes is not WriteState.NEVER and shares_history(root, record) and not is_split_off
 
 
-def _reachable_members(record: Membership, topology: Topology) -> Iterator[Instance]:
+def _reachable_members(record: ClusterRecord, topology: Topology) -> Iterator[Instance]:
     for member in record.members:
         server = topology.instances.get(member.key)
         if server is None or member.key == record.master or member.has_left:

@@ -1,6 +1,6 @@
 """The write gate, which is the only place that decides whether a server may be made writable.
 
-Every step that makes a server writable is created by `Verdict.step`. Each condition requires positive
+Every step that makes a server writable is created from its verdict. Each condition requires positive
 evidence from the cluster record, so unforeseen situations are refused.
 """
 
@@ -8,16 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
 
-from services.model.gtid_text import format_gtids
-from services.model.instance import Instance
-from services.model.instance_fields import with_fields
-from services.model.keys import InstanceKey
-from services.model.records.cluster_record import ClusterKind, Role, WriteState
-from services.model.rejoin_state import is_refused_by_source
-from services.planning.holdings import exclude_originated_on
-from services.planning.lost_data import (
+from services.cluster_record.exclusivity import check_members, check_other_clusters
+from services.cluster_record.lost_data import (
     describe_data_loss,
     parse_gtids_for,
     records_of,
@@ -25,15 +18,19 @@ from services.planning.lost_data import (
     shares_history,
     transactions_on,
 )
-from services.planning.plan import Step
-from services.planning.rival_writers import check_members, check_other_clusters
-from services.planning.step_kinds import StepKind
-from services.planning.write_objections import (
+from services.cluster_record.objections import (
     Condition,
     Objection,
     WriteReason,
     command_for,
 )
+from services.cluster_record.record import ClusterKind, Role, WriteState
+from services.model.gtid_text import format_gtids
+from services.model.holdings import exclude_originated_on
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import InstanceKey
+from services.model.rejoin_state import is_refused_by_source
 
 __all__ = ["Condition", "Objection", "Verdict", "WriteReason", "group_switch_gate", "write_gate"]
 
@@ -61,22 +58,9 @@ class Verdict:
         failed = "; ".join(f"{objection.text} ({objection.condition.value})" for objection in self.objections)
         return failed and f"making {self.server} writable overrides the write gate: {failed}"
 
-    def step(self, what: str, *, is_switch: bool = False, **more: Any) -> Step:
-        """Create the step that makes the server writable. A switch first sets the old master read-only."""
-        kind = StepKind.SWITCH if is_switch else StepKind.OPEN
-        return self._granted_step(kind, what, **more)
-
-    def group_step(self, what: str, primary: InstanceKey) -> Step:
-        return self._granted_step(StepKind.SET_GROUP_PRIMARY, what, source=primary)
-
-    def _granted_step(self, kind: StepKind, what: str, **more: Any) -> Step:
-        if not self.is_granted:
-            raise AssertionError(f"the write gate refuses {self.server}: {self.refusal}")
-        return Step(number=0, stage=0, kind=kind, instance=self.server, what=what, **more)
-
 
 def write_gate(
-    claim: WriteReason,
+    reason: WriteReason,
     server: Instance,
     master: Instance,
     servers: Iterable[Instance],
@@ -89,11 +73,13 @@ def write_gate(
     successor's data is not checked here, because the promotion rules have already done that.
     """
     known = {instance.key: instance for instance in servers}
-    objections = [*_check_no_group(claim, server, master)]
-    if not claim.is_promotion:
-        objections += _check_identity(master, known) or _check_data_below(claim, master, known)
-    objections += _check_exclusivity(claim, server, master, known)
-    objections += _check_predecessor_role(master, known) if claim.is_promotion else _check_role(claim, master)
+    objections = [*_check_no_group(reason, server, master)]
+    if not reason.is_promotion:
+        objections += _check_identity(master, known) or _check_data_below(reason, master, known)
+    objections += _check_exclusivity(reason, server, master, known)
+    objections += (
+        _check_predecessor_role(master, known) if reason.is_promotion else _check_role(reason, master)
+    )
     return Verdict(server.key, tuple(objections), override)
 
 
@@ -122,15 +108,15 @@ def group_switch_gate(member: Instance, primary: Instance) -> Verdict:
     )
 
 
-def _check_no_group(claim: WriteReason, server: Instance, master: Instance) -> Iterator[Objection]:
-    record = master.membership
+def _check_no_group(reason: WriteReason, server: Instance, master: Instance) -> Iterator[Objection]:
+    record = master.cluster_record
     own = record.member(master.key)
     if master.in_group or master.follows_group_primary or (own is not None and own.role is Role.GROUP_MEMBER):
         is_galera = master.is_galera_node or record.kind is ClusterKind.GALERA
         text = f"{master.key} is a member of a {_group_name(is_galera)}, which chooses its own writer"
         move = command_for("relocate-replicas", master.key, "-d MEMBER")
         fix = f"bring it back into its group, or move its replicas to another member with {move}"
-        if claim is WriteReason.FAILOVER:
+        if reason is WriteReason.FAILOVER:
             force = command_for("force-master-failover", master.key, "--accept-loss")
             fix += f"; only if all members are permanently lost, run {force}"
         yield Objection(Condition.NO_GROUP, text, fix)
@@ -144,24 +130,24 @@ def _group_name(is_galera: bool) -> str:
     return "Galera cluster" if is_galera else "replication group"
 
 
-def _check_role(claim: WriteReason, master: Instance) -> Iterator[Objection]:
-    record, key = master.membership, master.key
+def _check_role(reason: WriteReason, master: Instance) -> Iterator[Objection]:
+    record, key = master.cluster_record, master.key
     own, fix = record.member(key), f"if it should accept writes, run {command_for('set-writeable', key)}"
     if master.master_key.is_detached:
         yield Objection(Condition.ROLE, f"{key} is detached from its source, and was left read-only", fix)
-    elif master.is_replica and not master.is_co_master and claim is not WriteReason.ROLLBACK:
+    elif master.is_replica and not master.is_co_master and reason is not WriteReason.ROLLBACK:
         yield Objection(Condition.ROLE, f"{key} is a replica of {master.master_key}")
-    elif master.is_standby and claim not in (WriteReason.STANDBY, WriteReason.ROLLBACK):
+    elif master.is_standby and reason not in (WriteReason.STANDBY, WriteReason.ROLLBACK):
         fix = f"to end its replication and make it writable, run {command_for('promote-standby', key)}"
         yield Objection(Condition.ROLE, f"{key} is the master of a standby cluster", fix)
     elif own is None:
-        if claim not in (WriteReason.REQUEST, WriteReason.ROLLBACK):
+        if reason not in (WriteReason.REQUEST, WriteReason.ROLLBACK):
             yield Objection(Condition.ROLE, f"{key} is not the recorded master of a cluster", fix)
-    elif own.role is Role.REPLICA and claim is not WriteReason.ROLLBACK:
+    elif own.role is Role.REPLICA and reason is not WriteReason.ROLLBACK:
         text = f"{key} was a replica, and has not been writable since it lost its source"
         yield Objection(Condition.ROLE, text, f"point it to a source again, or, {fix}")
     elif (
-        claim is WriteReason.RESTARTED
+        reason is WriteReason.RESTARTED
         and record.writes is not WriteState.WRITABLE
         and not master.durability.is_held
     ):
@@ -171,7 +157,7 @@ def _check_role(claim: WriteReason, master: Instance) -> Iterator[Objection]:
 
 def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instance]) -> Iterator[Objection]:
     """Detect a recorded master that replicates from ``master`` only because a restore revived a channel."""
-    if master.membership.master == master.key:
+    if master.cluster_record.master == master.key:
         return
     for recorded in known.values():
         if recorded.key != master.key and (loss := describe_data_loss(recorded, ())):
@@ -181,7 +167,7 @@ def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instan
 
 
 def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Objection]:
-    key, (ahead, all_ahead) = master.key, replicas_with_lost_data(master.membership)
+    key, (ahead, all_ahead) = master.key, replicas_with_lost_data(master.cluster_record)
     fix = (
         f"to keep its current data, run {command_for('set-writeable', key)} and rebuild its replicas; to "
         f"promote a replica, run {command_for('force-master-failover', key, '--accept-loss')}"
@@ -209,7 +195,7 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
     if (
         master.sync_binlog == 1
         or master.durability.is_held
-        or not master.membership.has_different_start_time(master.started_at)
+        or not master.cluster_record.has_different_start_time(master.started_at)
     ):
         return []
     released = {departure.key for departure in master.departures if departure.is_released}
@@ -227,7 +213,7 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
 
 def _unrelated_predecessors(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Instance]:
     """Return the intact former masters, if the record may describe a stranger at the master's address."""
-    record = master.membership
+    record = master.cluster_record
     members = [
         (member, known[member.key])
         for member in record.members
@@ -243,18 +229,22 @@ def _unrelated_predecessors(master: Instance, known: Mapping[InstanceKey, Instan
 
 
 def _check_data_below(
-    claim: WriteReason, root: Instance, known: Mapping[InstanceKey, Instance]
+    reason: WriteReason, root: Instance, known: Mapping[InstanceKey, Instance]
 ) -> list[Objection]:
     """Detect a root that lacks its replica's data, although the record does not show that it ever had it."""
-    if claim is WriteReason.ROLLBACK or root.is_replica or root.membership.writes is not WriteState.NEVER:
+    if (
+        reason is WriteReason.ROLLBACK
+        or root.is_replica
+        or root.cluster_record.writes is not WriteState.NEVER
+    ):
         return []
     executed, objections = parse_gtids_for(root, root.executed), []
     below = (peer for peer in known.values() if peer.cluster_name == root.cluster_name and peer.is_replica)
     for replica in sorted(
-        below, key=lambda peer: (peer.membership.master != peer.key, peer.replication_depth)
+        below, key=lambda peer: (peer.cluster_record.master != peer.key, peer.replication_depth)
     ):
         held = parse_gtids_for(root, replica.executed)
-        if replica.membership.master != replica.key or replica.membership.member(root.key) is None:
+        if replica.cluster_record.master != replica.key or replica.cluster_record.member(root.key) is None:
             # A new replica can have transactions of its own, from its installation.
             held = exclude_originated_on(held, replica, ())
             if (held & executed and not is_refused_by_source(replica)) or replica.has_several_sources:
@@ -270,7 +260,7 @@ def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) 
     """Suggest follow-promotion if a detached or deposed member has the data that the master lost."""
     roots = [server for server in servers_ahead if server.is_last_check_valid and not server.is_replica]
     # The record may describe a stranger that was writable at the master's address.
-    own = parse_gtids_for(master, master.membership.gtid_set) | parse_gtids_for(master, master.executed)
+    own = parse_gtids_for(master, master.cluster_record.gtid_set) | parse_gtids_for(master, master.executed)
     related = [root for root in roots if transactions_on(root, master) & own]
     if not related:
         return ""
@@ -280,9 +270,9 @@ def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) 
 
 
 def _check_exclusivity(
-    claim: WriteReason, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
+    reason: WriteReason, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
 ) -> Iterator[Objection]:
     for record in records_of(master, known.values()):
-        yield from check_members(claim, server, with_fields(master, {"membership": record}), known)
-    if claim is WriteReason.FAILOVER:
+        yield from check_members(reason, server, with_fields(master, {"cluster_record": record}), known)
+    if reason is WriteReason.FAILOVER:
         yield from check_other_clusters(server, master, known)

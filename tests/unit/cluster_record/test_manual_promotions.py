@@ -7,16 +7,16 @@ from dataclasses import replace
 import pytest
 
 from services.analysis.lone_dead_masters import continuation_advice
+from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
+from services.cluster_record.updates import stray_members
+from services.cluster_record.write_gate import Condition
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.monitoring.external_changes import Origin, tree_origin
-from services.planning.cluster_record_updates import stray_members
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.succession import SuccessionCheck
-from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.planning.plan import RefusalCode
-from services.planning.write_gate import Condition
 from tests.support.messages import mentions
 from tests.unit.planning import builders
 from tests.unit.planning.builders import UUIDS, key
@@ -163,4 +163,4 @@ def test_a_poll_from_before_a_takeover_does_not_mark_the_old_master_as_promoted(
     refused = Observation(key=key("a"), outcome=CheckOutcome.REFUSED)
     site.inventory.observe([refused], now=site.now, utc="2026-11-23T08:00:00Z")
     site.inventory.findings(site.now)
-    assert not site["a"].membership.member(key("m")).was_promoted
+    assert not site["a"].cluster_record.member(key("m")).was_promoted

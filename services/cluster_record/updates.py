@@ -5,24 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from services.model.channel import NETWORK_ERRNOS
-from services.model.external_channel import ExternalChannel
-from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
-from services.model.records.cluster_record import (
-    SEMI_SYNC_FIELDS,
-    ClusterKind,
-    History,
-    Member,
-    Membership,
-    Role,
-    WriteState,
-)
-from services.model.rejoin_state import is_refused_by_source
-from services.model.topology.ancestry import was_never_polled
-from services.model.topology.tree import Cluster, Topology
-from services.planning.holdings import authored_by, exclude_originated_on
-from services.planning.lost_data import (
+from services.cluster_record.lost_data import (
     describe_data_loss,
     has_lossless_ended,
     has_taken_over,
@@ -33,7 +16,25 @@ from services.planning.lost_data import (
     role_elsewhere,
     transactions_on,
 )
-from services.planning.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
+from services.cluster_record.record import (
+    SEMI_SYNC_FIELDS,
+    ClusterKind,
+    ClusterRecord,
+    History,
+    Member,
+    Role,
+    WriteState,
+)
+from services.cluster_record.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
+from services.model.channel import NETWORK_ERRNOS
+from services.model.external_channel import ExternalChannel
+from services.model.holdings import authored_by, exclude_originated_on
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.rejoin_state import is_refused_by_source
+from services.model.server_runs import is_same_run
+from services.model.topology.ancestry import was_never_polled
+from services.model.topology.tree import Cluster, Topology
 
 __all__ = [
     "SETTLED_SECONDS",
@@ -55,12 +56,12 @@ Pending = Mapping[InstanceKey, tuple[object, float]]
 
 
 def update_cluster_record(
-    record: Membership,
+    record: ClusterRecord,
     master: Instance,
     topology: Topology,
     pending: Pending,
     former_role: Role = Role.MASTER,
-) -> tuple[Membership, Pending]:
+) -> tuple[ClusterRecord, Pending]:
     """Apply the latest polls to the record. ``former_role`` is the master's role in any other record."""
     cluster = topology.cluster_of(master.key)
     if cluster is None or was_never_polled(master):
@@ -81,7 +82,7 @@ def update_cluster_record(
     return update.record(topology.instances_of(cluster)), update.pending
 
 
-def mark_restored(record: Membership, key: InstanceKey) -> Membership:
+def mark_restored(record: ClusterRecord, key: InstanceKey) -> ClusterRecord:
     """Mark a member as restored, because it has come back with fewer transactions."""
     member = record.member(key)
     if member is None or member.role is Role.GROUP_MEMBER:
@@ -89,7 +90,7 @@ def mark_restored(record: Membership, key: InstanceKey) -> Membership:
     return _with_member(record, replace(member, was_restored=True, diverged_run=0))
 
 
-def with_commanded_state(record: Membership, master: Instance) -> Membership:
+def with_commanded_state(record: ClusterRecord, master: Instance) -> ClusterRecord:
     """Record the master's ``read_only`` as an operator's choice. After a restart, polls cannot show that."""
     if master.read_only:
         return (
@@ -102,18 +103,18 @@ def with_commanded_state(record: Membership, master: Instance) -> Membership:
     )
 
 
-def _master_of(record: Membership) -> Member:
+def _master_of(record: ClusterRecord) -> Member:
     member = record.member(record.master)
     assert member is not None, "the master is always a member"
     return member
 
 
-def _with_member(record: Membership, member: Member) -> Membership:
+def _with_member(record: ClusterRecord, member: Member) -> ClusterRecord:
     others = (entry for entry in record.members if entry.key != member.key)
     return replace(record, members=tuple(sorted((*others, member), key=lambda entry: entry.key)))
 
 
-def _with_orphans(record: Membership, master: Instance, cluster: Sequence[Instance]) -> Membership:
+def _with_orphans(record: ClusterRecord, master: Instance, cluster: Sequence[Instance]) -> ClusterRecord:
     """Record the GTIDs that the source of a restored master will reuse if it is made writable."""
     if not _master_of(record).was_restored:
         return record
@@ -124,7 +125,7 @@ def _with_orphans(record: Membership, master: Instance, cluster: Sequence[Instan
     return record
 
 
-def _with_master(record: Membership, master: Instance, old: Instance, former_role: Role) -> Membership:
+def _with_master(record: ClusterRecord, master: Instance, old: Instance, former_role: Role) -> ClusterRecord:
     if record.master in master.also_known_as:  # it was only renamed
         return _with_member(replace(record, master=master.key), replace(_master_of(record), key=master.key))
     if not record.members:
@@ -141,7 +142,7 @@ def _with_master(record: Membership, master: Instance, old: Instance, former_rol
         )
     # In the store of an earlier release, the durability record shows that the master was once writable.
     was_writable = not record.members and master.durability.is_protected and master.durability.started_at
-    new = Membership(
+    new = ClusterRecord(
         kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,
         members=record.members,
         master=master.key,
@@ -165,7 +166,7 @@ def _with_writer(writers: tuple[tuple[str, int], ...], master: Instance) -> tupl
     return (*(entry for entry in writers if entry[0] != master.server_uuid), writer)[-_MAX_WRITERS:]
 
 
-def _lossless_gtids(record: Membership, master: Instance) -> str:
+def _lossless_gtids(record: ClusterRecord, master: Instance) -> str:
     """Return the master's transactions that may have been acknowledged before lossless semi-sync ended."""
     has_ended = has_lossless_ended(master, record)
     if not has_ended and not record.lossless_gtids:
@@ -177,12 +178,12 @@ def _lossless_gtids(record: Membership, master: Instance) -> str:
 class _RecordUpdate:
     """Computes the next cluster record for a master that is still the root of its replication tree."""
 
-    def __init__(self, record: Membership, master: Instance, topology: Topology, pending: Pending) -> None:
+    def __init__(self, record: ClusterRecord, master: Instance, topology: Topology, pending: Pending) -> None:
         self._before, self._master, self._topology, self._was_pending = record, master, topology, pending
         self._takes_writes = master.is_last_check_valid and not master.read_only
         self.pending: dict[InstanceKey, tuple[object, float]] = {}
 
-    def record(self, cluster: Sequence[Instance]) -> Membership:
+    def record(self, cluster: Sequence[Instance]) -> ClusterRecord:
         before, master = self._before, self._master
         has_lost = bool(describe_data_loss(master, list(filter(self._is_comparable, cluster)), before))
         inside = {server.key for server in cluster if not was_never_polled(server)}
@@ -240,7 +241,7 @@ class _RecordUpdate:
         """Return whether the master counts as a member of its stopped group, having never run standalone."""
         return self._before.writes is WriteState.NEVER or _master_of(self._before).role is Role.GROUP_MEMBER
 
-    def _for_writable_master(self, record: Membership) -> Membership:
+    def _for_writable_master(self, record: ClusterRecord) -> ClusterRecord:
         master = self._master
         is_standby = (
             record.kind is ClusterKind.STANDBY and record.external_channels and master.external_channels
@@ -278,7 +279,7 @@ class _RecordUpdate:
         later = authored_by(master, sent - executed)
         return (executed | later).single_line() if later else master.executed
 
-    def _for_read_only_master(self, record: Membership) -> Membership:
+    def _for_read_only_master(self, record: ClusterRecord) -> ClusterRecord:
         master, kind, writes = self._master, record.kind, record.writes
         if writes is WriteState.WRITABLE and not record.has_different_start_time(master.started_at):
             writes = WriteState.READ_ONLY
@@ -311,7 +312,7 @@ class _RecordUpdate:
         if not server.is_last_check_valid:
             return member.is_unconfirmed or (is_reopened and not member.is_detached)
         # A node may have reopened the master in this member's absence, and stopped before it recorded that.
-        was_missed = is_reopened and abs(master.durability.started_at - master.started_at) <= 1
+        was_missed = is_reopened and is_same_run(master.durability.started_at, master.started_at)
         is_suspect = member.is_unconfirmed or (
             was_missed and not member.is_detached and not member.is_writable
         )
@@ -360,7 +361,7 @@ class _RecordUpdate:
             return member
         extra = transactions_on(server, master) - parse_gtids_for(master, master.executed)
         extra = exclude_originated_on(extra, server, ()) if not server.is_mariadb else extra  # ignore errant
-        if member.history is History.DIVERGED and abs(member.diverged_run - server.started_at) <= 1:
+        if member.history is History.DIVERGED and is_same_run(member.diverged_run, server.started_at):
             history = History.DIVERGED
         elif self._is_following(server):  # it may have been polled after the master
             lost = parse_gtids_for(master, self._before.gtid_set if has_lost else member.orphaned_gtids)
@@ -387,8 +388,8 @@ def _refresh_member(member: Member, server: Instance, *, keeps_uuid: bool) -> Me
     """Update the entry of a server in the master's tree. Its server_uuid is accepted while it replicates."""
     run = member.acknowledging_run
     if server.semi_sync_replica_enabled:
-        run = run if abs(run - server.started_at) <= 1 else server.started_at
-    elif abs(run - server.started_at) <= 1:
+        run = run if is_same_run(run, server.started_at) else server.started_at
+    elif is_same_run(run, server.started_at):
         run = 0
     role = Role.REPLICA
     if server.in_group or server.follows_group_primary:

@@ -2,11 +2,11 @@
 
 import pytest
 
+from services.cluster_record.record import ClusterKind, WriteState
+from services.cluster_record.updates import SETTLED_SECONDS
+from services.cluster_record.write_gate import Condition
 from services.model.external_channel import ExternalChannel
 from services.model.instance import ThreadState
-from services.model.records.cluster_record import ClusterKind, WriteState
-from services.planning.cluster_record_updates import SETTLED_SECONDS
-from services.planning.write_gate import Condition
 from tests.unit.planning.builders import key
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
 
@@ -60,7 +60,7 @@ def test_the_record_is_writable_even_if_the_successor_dies_before_its_first_poll
     site.identify("a", "m")
     site.inventory.set_write_state(key("a"), site.now, is_writable=True)
     site.kill("a")
-    record = site["a"].membership
+    record = site["a"].cluster_record
     assert (record.kind, record.writes) == (ClusterKind.ASYNCHRONOUS, WriteState.WRITABLE)
     assert makes_writable(site.failover("a"))
 
@@ -78,4 +78,4 @@ def test_a_command_on_a_detached_replica_leaves_the_record_of_its_master_alone()
     site = Site()
     site.set("a", **DETACHED)
     site.inventory.set_write_state(key("a"), site.now, is_writable=False)
-    assert site["m"].membership.writes is WriteState.WRITABLE
+    assert site["m"].cluster_record.writes is WriteState.WRITABLE

@@ -3,23 +3,24 @@
 import pytest
 
 from services.analysis import AnalysisCode
-from services.model.instance import Instance, ThreadState
-from services.model.records.cluster_record import (
+from services.cluster_record.outside_promotions import find_manual_promotion
+from services.cluster_record.record import (
     SEMI_SYNC_FIELDS,
     ClusterKind,
+    ClusterRecord,
     History,
     Member,
-    Membership,
     Role,
     WriteState,
 )
-from services.planning.cluster_record_updates import SETTLED_SECONDS
-from services.planning.manual_promotions import find_manual_promotion
+from services.cluster_record.stored_format import decode_record, encode_record
+from services.cluster_record.updates import SETTLED_SECONDS
+from services.cluster_record.write_gate import Condition, WriteReason
+from services.model.instance import Instance, ThreadState
 from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
 from services.planning.rejoin.delete_evidence import with_recorded_identity
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
-from services.planning.write_gate import Condition, WriteReason
 from tests.support.messages import mentions
 from tests.unit.planning import builders
 from tests.unit.planning.builders import UUIDS, key, transactions
@@ -28,13 +29,13 @@ from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site
 
 def test_the_record_survives_json_and_the_gtid_set_is_written_at_a_bounded_rate():
     site = Site(**builders.LOSSLESS)
-    tracker, record = site.inventory.memberships, site["m"].membership
-    assert Membership.from_json(record.to_json()) == record and record.writes is WriteState.WRITABLE
+    tracker, record = site.inventory.cluster_records, site["m"].cluster_record
+    assert decode_record(encode_record(record)) == record and record.writes is WriteState.WRITABLE
     tracker.unsaved.clear()
     site.set("m", "m:1-6")
     assert not tracker.unsaved
     site.poll(60)
-    assert list(tracker.unsaved) == ["m"] and site["m"].membership.gtid_set == transactions("m:1-6")
+    assert list(tracker.unsaved) == ["m"] and site["m"].cluster_record.gtid_set == transactions("m:1-6")
 
 
 def test_the_replica_of_an_unreachable_member_reveals_its_promotion():
@@ -116,9 +117,9 @@ def test_a_replica_stays_marked_diverged_until_it_may_have_been_restored():
     site.set("m", "m:1-2", read_only=False, started_at=5000)
     site.set("m", "m:1-9")
     site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING, last_io_errno=0)
-    assert site["m"].membership.member(key("a")).history is History.DIVERGED
+    assert site["m"].cluster_record.member(key("a")).history is History.DIVERGED
     site.set("a", started_at=7000)
-    assert site["m"].membership.member(key("a")).history is History.SAME
+    assert site["m"].cluster_record.member(key("a")).history is History.SAME
 
 
 def test_a_restored_replica_has_no_recorded_identity_until_it_replicates():
@@ -183,11 +184,11 @@ def test_a_logical_restore_of_the_master_is_detected_by_error_1236_on_a_replica(
     site.set("m", "m:1-2")
     site.set("m", "m:1-9")
     site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
-    assert site["m"].membership.member(key("a")).history is History.DIVERGED
+    assert site["m"].cluster_record.member(key("a")).history is History.DIVERGED
     site.set("a", receiver_state=ThreadState.STOPPED)
     site.set("a", "m:1-2")  # the replica is restored too
     site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING)
-    assert site["m"].membership.member(key("a")).history is History.SAME
+    assert site["m"].cluster_record.member(key("a")).history is History.SAME
 
 
 def test_a_server_never_seen_replicating_has_no_recorded_identity():
@@ -210,13 +211,13 @@ def test_an_unrelated_server_briefly_at_the_masters_address_leaves_no_replica_di
 
 def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
     lossless = builders.master(**builders.LOSSLESS)
-    record = Membership(
+    record = ClusterRecord(
         members=(Member(key=lossless.key, role=Role.MASTER),),
         master=lossless.key,
         writes=WriteState.WRITABLE,
         semi_sync=tuple(getattr(lossless, name) for name in SEMI_SYNC_FIELDS),
     )
-    unpolled = Instance(key=lossless.key, membership=Membership.from_json(record.to_json()))
+    unpolled = Instance(key=lossless.key, cluster_record=decode_record(encode_record(record)))
     plan = builders.plan_of(unpolled, builders.acknowledging("a"), builders.acknowledging("b"))
     assert builders.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
     assert (plan.acknowledging, plan.warning) == ((key("b"),), "")
@@ -241,6 +242,6 @@ def test_the_successor_of_a_standby_is_recorded_as_its_read_only_master():
     site.inventory.findings(site.now)
     site.set("a", receiver_state=ThreadState.STOPPED)  # polled before its channel was removed
     site.set("a", **DETACHED)
-    record = site["a"].membership
+    record = site["a"].cluster_record
     assert (record.kind, record.writes) == (ClusterKind.STANDBY, WriteState.NEVER)
     assert site.failed_conditions(WriteReason.REQUEST, "a") == set()

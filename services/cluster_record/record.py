@@ -5,24 +5,21 @@ A server that has lost its channel, group or data looks like a master. The recor
 
 from __future__ import annotations
 
-import json
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from enum import Enum
-from typing import Any
-
-import msgspec
 
 from services.model.external_channel import ExternalChannel
 from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.server_runs import is_same_run
 
 __all__ = [
-    "NO_MEMBERSHIP",
+    "NO_CLUSTER_RECORD",
     "SEMI_SYNC_FIELDS",
     "ClusterKind",
+    "ClusterRecord",
     "History",
     "Member",
-    "Membership",
     "Role",
     "WriteState",
 ]
@@ -90,7 +87,7 @@ class Member:
 
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Membership:
+class ClusterRecord:
     """The cluster record. ``members`` includes the master, and the remaining fields describe the master."""
 
     kind: ClusterKind = ClusterKind.ASYNCHRONOUS
@@ -124,64 +121,11 @@ class Membership:
         return next((member for member in self.members if member.key == key), None)
 
     def has_different_start_time(self, started_at: int) -> bool:
-        """Return whether the master has restarted. Two readings of one start time can differ by a second."""
-        return abs(started_at - self.started_at) > 1
-
-    def to_json(self) -> str:
-        values = {
-            "kind": self.kind,
-            "members": [_member_row(member) for member in self.members],
-            "master": (self.master.hostname, self.master.port),
-            **{name: getattr(self, name) for name in ("writes", "started_at", "gtid_set", "semi_sync")},
-            "server_id": self.server_id,
-            "external_channels": msgspec.to_builtins(self.external_channels),
-            "writers": self.writers,
-            "lossless_gtids": self.lossless_gtids,
-        }
-        return json.dumps(values, separators=(",", ":"))
-
-    @classmethod
-    def from_json(cls, text: str) -> Membership:
-        """Parse a stored record, ignoring fields that a later version has added. Raises ValueError."""
-        try:
-            values = json.loads(text)
-            members = tuple(map(_parse_member, values["members"]))
-            return cls(
-                kind=ClusterKind(values["kind"]),
-                members=members,
-                master=InstanceKey(*values["master"]),
-                writes=WriteState(values["writes"]),
-                started_at=values["started_at"],
-                gtid_set=values["gtid_set"],
-                semi_sync=tuple(values["semi_sync"]),
-                server_id=values.get("server_id", 0),
-                external_channels=msgspec.convert(
-                    values.get("external_channels", ()), tuple[ExternalChannel, ...]
-                ),
-                writers=tuple((uuid, server_id) for uuid, server_id in values.get("writers", ())),
-                lossless_gtids=values.get("lossless_gtids", ""),
-            )
-        except (KeyError, TypeError, msgspec.ValidationError) as error:
-            raise ValueError(f"not a cluster record: {error!r}") from None
+        """Return whether the master has restarted since ``writes`` was observed."""
+        return not is_same_run(started_at, self.started_at)
 
 
-_MEMBER_FIELDS = tuple(field.name for field in fields(Member))
-
-
-def _member_row(member: Member) -> list[object]:
-    return [(member.key.hostname, member.key.port), *(getattr(member, name) for name in _MEMBER_FIELDS[1:])]
-
-
-def _parse_member(values: list[Any]) -> Member:
-    named = dict(zip(_MEMBER_FIELDS, values, strict=False))
-    named.update(key=InstanceKey(*named["key"]), role=Role(named["role"]), history=History(named["history"]))
-    for name in ("old_orphans", "old_errant"):  # a stored record may hold only a flag here
-        if isinstance(named.get(name), bool):
-            del named[name]
-    return Member(**named)
-
-
-NO_MEMBERSHIP = Membership()
+NO_CLUSTER_RECORD = ClusterRecord()
 
 SEMI_SYNC_FIELDS = (
     "semi_sync_master_enabled", "semi_sync_master_status", "semi_sync_master_wait_point",

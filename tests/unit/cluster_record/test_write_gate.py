@@ -7,24 +7,25 @@ import pytest
 
 from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import check_write_gate
+from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
+from services.cluster_record.record import ClusterKind
+from services.cluster_record.updates import SETTLED_SECONDS
+from services.cluster_record.write_gate import Condition, WriteReason
 from services.model.cluster import ClusterIdentity
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
-from services.model.records.cluster_record import ClusterKind
 from services.model.records.durability_record import HELD, DurabilityRecord, Protection
-from services.planning.cluster_record_updates import SETTLED_SECONDS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
-from services.planning.manual_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.rejoin.delete_evidence import state_at_failover
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.step_kinds import StepKind
-from services.planning.write_gate import Condition, WriteReason
+from services.planning.writable_steps import writable_step
 from tests.support.paths import ROOT
 from tests.unit.planning import builders
 from tests.unit.planning.builders import LOSSLESS, UUIDS, key
@@ -45,7 +46,7 @@ def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
     assert [file for file, text in texts.items() if any(map(creates, ast.walk(ast.parse(text))))] == []
     site = Site(read_only=True)
     with pytest.raises(AssertionError, match="refuses"):
-        check_write_gate(WriteReason.RESTARTED, site["m"], site.topology).step("make writable")
+        writable_step(check_write_gate(WriteReason.RESTARTED, site["m"], site.topology), "make writable")
 
 
 # role
@@ -136,7 +137,7 @@ def test_the_successor_of_a_standby_master_stays_read_only():
     assert makes_writable(site.failover())  # a script may set it read-only just before it shuts down
     site.wait(SETTLED_SECONDS)
     site.kill("m")
-    assert site["m"].membership.kind is ClusterKind.STANDBY
+    assert site["m"].cluster_record.kind is ClusterKind.STANDBY
     assert not makes_writable(site.failover()) and "set-writeable" in site.failover().notes[-1]
     site.set("a", "m:1-6")  # it was made writable after its last poll
     assert makes_writable(site.failover())

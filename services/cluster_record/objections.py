@@ -46,7 +46,7 @@ def command_for(name: str, key: InstanceKey, more: str = "") -> str:
     return f"`orchestray -c {name} -i {key}{more and ' '}{more}`"
 
 
-def override_command(claim: WriteReason, master: Instance) -> str:
-    if claim.is_promotion:
+def override_command(reason: WriteReason, master: Instance) -> str:
+    if reason.is_promotion:
         return command_for("force-master-failover", master.key, "--accept-loss")
     return command_for("set-writeable", master.key)
