@@ -102,8 +102,8 @@ class ClusterRecord:
     """The master's values of `SEMI_SYNC_FIELDS` when it was last seen writable."""
     server_id: int = 0
     """The master's server id when it was last seen writable, or 0 if unknown."""
-    lossless_gtids: str = ""
-    """The master's transactions when lossless semi-sync last ended, which a successor must still have."""
+    required_gtids: str = ""
+    """The transactions that any writable master must have. See `services.cluster_record.required_gtids`."""
     external_channels: tuple[ExternalChannel, ...] = ()
     """The master's external channels. A read-only master that loses them remains a standby."""
     writers: tuple[tuple[str, int], ...] = ()

@@ -17,6 +17,7 @@ from services.model.keys import NO_KEY, InstanceKey
 
 __all__ = ["decode_record", "encode_record"]
 
+_REQUIRED = "lossless_gtids"  # the name under which release 0fbb477 reads it
 _DEFAULT_MEMBER = msgspec.to_builtins(Member(key=NO_KEY))
 
 
@@ -25,6 +26,7 @@ def encode_record(record: ClusterRecord) -> str:
     values["named_members"] = [_without_defaults(member, _DEFAULT_MEMBER) for member in values["members"]]
     values["members"] = [member_to_row(member) for member in record.members]
     values["master"] = record.master.hostname, record.master.port
+    values[_REQUIRED] = values.pop("required_gtids")
     return json.dumps(values, separators=(",", ":"))
 
 
@@ -40,6 +42,9 @@ def decode_record(text: str) -> ClusterRecord:
             [*map(member_from_row, values["members"])]
         )
         master = msgspec.to_builtins(InstanceKey(*values["master"]))
-        return msgspec.convert(values | {"members": members, "master": master}, ClusterRecord)
+        return msgspec.convert(
+            values | {"members": members, "master": master, "required_gtids": values.get(_REQUIRED, "")},
+            ClusterRecord,
+        )
     except (AttributeError, KeyError, TypeError, msgspec.ValidationError) as error:
         raise ValueError(f"not a cluster record: {error!r}") from None

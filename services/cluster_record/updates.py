@@ -7,7 +7,6 @@ from dataclasses import replace
 
 from services.cluster_record.lost_data import (
     describe_data_loss,
-    has_lossless_ended,
     has_taken_over,
     in_deleted_domains,
     is_second_writer,
@@ -25,6 +24,7 @@ from services.cluster_record.record import (
     Role,
     WriteState,
 )
+from services.cluster_record.required_gtids import inherited_by, required_after_poll
 from services.cluster_record.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
 from services.model.channel import NETWORK_ERRNOS
 from services.model.external_channel import ExternalChannel
@@ -150,7 +150,7 @@ def _with_master(record: ClusterRecord, master: Instance, old: Instance, former_
         started_at=master.durability.started_at if was_writable else master.started_at,
         writers=record.writers,
         external_channels=record.external_channels,
-        lossless_gtids=_lossless_gtids(record, master),
+        required_gtids=inherited_by(master, old, record),
     )
     return _with_member(new, Member(key=master.key, server_uuid=master.server_uuid, role=role))
 
@@ -164,15 +164,6 @@ def _with_writer(writers: tuple[tuple[str, int], ...], master: Instance) -> tupl
     if writer in writers or not master.server_uuid:
         return writers
     return (*(entry for entry in writers if entry[0] != master.server_uuid), writer)[-_MAX_WRITERS:]
-
-
-def _lossless_gtids(record: ClusterRecord, master: Instance) -> str:
-    """Return the master's transactions that may have been acknowledged before lossless semi-sync ended."""
-    has_ended = has_lossless_ended(master, record)
-    if not has_ended and not record.lossless_gtids:
-        return ""
-    logged = parse_gtids_for(master, master.executed_gtid_set or master.gtid_binlog_state)
-    return (logged if has_ended else logged & parse_gtids_for(master, record.lossless_gtids)).single_line()
 
 
 class _RecordUpdate:
@@ -214,6 +205,7 @@ class _RecordUpdate:
                 )
                 members.append(self._confirm_state(member, server, is_detached=key not in inside))
         record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))
+        record = replace(record, required_gtids=required_after_poll(record, master, others))
         if not master.read_only:
             record = replace(self._for_writable_master(record), gtid_set=self._known_gtids(others))
         elif not has_lost:
@@ -259,7 +251,6 @@ class _RecordUpdate:
             server_id=master.server_id,
             external_channels=_settings_of(master.external_channels),
             writers=_with_writer(record.writers, master),
-            lossless_gtids=_lossless_gtids(record, master),
         )
 
     def _known_gtids(self, members: Sequence[Instance]) -> str:

@@ -157,7 +157,8 @@ class ClusterRecordTracker:
             self._pending[cluster_id] = pending
             self._known.analysis.again(master.key)  # its findings depend on servers in other clusters
         takes_writes = master.is_last_check_valid and not master.read_only
-        if takes_writes and not is_overdue and replace(record, gtid_set=before.gtid_set) == before:
+        without_progress = replace(record, gtid_set=before.gtid_set, required_gtids=before.required_gtids)
+        if takes_writes and not is_overdue and without_progress == before:
             record = before
         self._gtids_due.set_if_none(master.key, topology.now + _GTID_SECONDS)
         if record != before:

@@ -26,8 +26,7 @@ from services.planning.failover.refusals import (
     check_abandoned_backlog,
     check_acknowledged_writes,
     check_cluster_preconditions,
-    check_earlier_commits,
-    check_missing_commits,
+    check_required_gtids,
     no_candidate_advice,
 )
 from services.planning.failover.succession import SuccessionCheck
@@ -170,9 +169,8 @@ def _why_unsafe(
     return (
         _why_unknown(candidates)
         or check_acknowledged_writes(frozen, candidates, option)
-        or check_missing_commits(frozen, option)
+        or check_required_gtids(frozen, option)
         or check_abandoned_backlog(frozen, candidates, option)
-        or check_earlier_commits(frozen, option)
     )
 
 

@@ -7,16 +7,16 @@ from dataclasses import replace
 
 from services.cluster_record.lost_data import has_restarted_without_lossless, parse_gtids_for
 from services.cluster_record.record import WriteState
+from services.cluster_record.required_gtids import logged_on, required_gtids
 from services.model.durability_policy import is_unprotected
-from services.model.gtid import GtidSet
 from services.model.gtid_text import format_gtids
-from services.model.holdings import executed_by
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
 from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
+from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason, assess
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
@@ -34,8 +34,8 @@ __all__ = [
     "check_abandoned_backlog",
     "check_acknowledged_writes",
     "check_cluster_preconditions",
-    "check_earlier_commits",
-    "check_missing_commits",
+    "check_required_gtids",
+    "missing_required_gtids",
     "no_candidate_advice",
 ]
 
@@ -60,37 +60,25 @@ def check_cluster_preconditions(frozen: FrozenCluster) -> Refusal | None:
     return None
 
 
-def check_missing_commits(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
-    """Refuse if a lossless master was seen to commit transactions that the candidate cannot get.
-
-    This works only with MySQL GTIDs: binary log positions and MariaDB's GTID state include pending commits.
-    """
-    failed = frozen.failed
-    if not isinstance(option.has, GtidSet) or why_not_lossless(failed):
+def check_required_gtids(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
+    """Refuse if the candidate cannot get a transaction that may have been acknowledged."""
+    missing = missing_required_gtids(frozen, option)
+    if not missing:
         return None
-    left = executed_by(failed, like=option.has) - option.has
-    if not left:
-        return None
-    where = "can supply it" if left & option.abandoned else "still has it"
-    text = f"a replica had acknowledged {left} to {failed.key}, and no reachable replica {where}"
-    return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
-
-
-def check_earlier_commits(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
-    """Refuse if the candidate has not even reached the point at which lossless semi-sync ended."""
-    failed = frozen.failed
-    promised = parse_gtids_for(failed, failed.cluster_record.lossless_gtids)
-    if has_restarted_without_lossless(failed) and _may_have_lost_acks(frozen, option):
-        promised = parse_gtids_for(failed, failed.executed_gtid_set or failed.gtid_binlog_state)
-    if type(promised) is not type(option.has) or not why_not_lossless(failed):
-        return None
-    if not (missing := promised - option.has):
-        return None
+    when = " before lossless semi-sync ended" * bool(why_not_lossless(frozen.failed))
     text = (
-        f"no reachable replica can supply {format_gtids(missing)}, which may have been acknowledged before "
-        f"lossless semi-sync ended on {failed.key}"
+        f"no reachable replica can supply {format_gtids(missing)}, which may have been acknowledged{when} "
+        f"on {frozen.failed.key}"
     )
     return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
+
+
+def missing_required_gtids(frozen: FrozenCluster, option: PromotionOption) -> TransactionSet:
+    failed = frozen.failed
+    required = required_gtids(failed.cluster_record, failed, (*frozen.seen, *frozen.strays))
+    if has_restarted_without_lossless(failed) and _may_have_lost_acks(frozen, option):
+        required |= logged_on(failed)
+    return required - (option.has if type(required) is type(option.has) else required)
 
 
 def _may_have_lost_acks(frozen: FrozenCluster, option: PromotionOption) -> bool:

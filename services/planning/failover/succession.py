@@ -7,7 +7,6 @@ from dataclasses import replace
 from services.cluster_record.lost_data import (
     clear_error_1236,
     describe_data_loss,
-    has_restarted_without_lossless,
     master_before_data_loss,
     parse_gtids_for,
     replicas_with_lost_data,
@@ -15,17 +14,21 @@ from services.cluster_record.lost_data import (
     transactions_on,
 )
 from services.cluster_record.record import ClusterKind, History, Role, WriteState
+from services.cluster_record.required_gtids import logged_on
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on, executed_by
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.model.rejoin_state import rebuild_advice, skipped_transactions
-from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
-from services.planning.failover.refusals import MAX_ABANDONED_TRANSACTIONS, accept_loss_advice
+from services.planning.failover.frozen_cluster import FrozenCluster, was_never_seen
+from services.planning.failover.refusals import (
+    MAX_ABANDONED_TRANSACTIONS,
+    accept_loss_advice,
+    missing_required_gtids,
+)
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption
 from services.planning.read_only_notes import made_writable_note, stays_read_only_note
@@ -95,27 +98,26 @@ class SuccessionCheck:
             return Refusal(
                 cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=accept_loss_advice(self._polled.key)
             )
-        return self._check_inherited_commits(best) or self._check_detached_acknowledgers(best)
+        return self._check_strays(best)
 
-    def _check_detached_acknowledgers(self, best: PromotionOption) -> Refusal | None:
-        """Refuse if a detached semi-sync replica has commits that the best replica lacks.
+    def _check_strays(self, best: PromotionOption) -> Refusal | None:
+        """Refuse if a member outside the tree has required transactions that the best replica lacks.
 
-        It has no departure if it was detached before any poll showed it below this master.
+        So does a large backlog, which a failover leaves behind on a replica that cannot apply it in time.
         """
         failed = self.frozen.failed
-        was_lossless = has_lossless_settings(failed) or has_restarted_without_lossless(failed)
-        for holder in self.frozen.strays if was_lossless else ():
-            member = failed.cluster_record.member(holder.key)
-            if member is None or member.role is not Role.REPLICA:
-                continue
-            if not acknowledges(holder) and not member.acknowledging_run:  # a restart can reset the setting
-                continue
-            missing = authored_by(failed, executed_by(holder, like=best.has) - best.has)
-            if member.is_detached:  # the master was polled since, so it lost the rest in a restore
-                missing &= executed_by(failed, like=best.has)
-            if missing:
-                return self._refusal_for(holder, missing)
-        return None
+        if not self.frozen.strays:
+            return None
+        required = missing_required_gtids(self.frozen, best)
+        inherited = exclude_originated_on(logged_on(failed) - best.has, failed, ())
+
+        def lacking(holder: Instance) -> TransactionSet:
+            held = transactions_on(holder, failed)
+            is_large = (inherited & held).count > MAX_ABANDONED_TRANSACTIONS
+            return held & (inherited if is_large else required)
+
+        holder = max(self.frozen.strays, key=lambda stray: (lacking(stray).count, stray.is_last_check_valid))
+        return self._refusal_for(holder, lacking(holder)) if lacking(holder) else None
 
     def _refusal_for(self, holder: Instance, missing: TransactionSet) -> Refusal:
         key = self.frozen.failed.key
@@ -127,36 +129,6 @@ class SuccessionCheck:
         start = "" if holder.is_last_check_valid else "start it and "
         way = f"to continue with {holder.key}, {start}run {follow}; otherwise {accept_loss_advice(key)}"
         return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
-
-    def _check_inherited_commits(self, best: PromotionOption) -> Refusal | None:
-        """Refuse if the replica lacks commits of an earlier lossless master that some member still has.
-
-        The semi-sync state of a master that was just promoted by hand does not cover those commits. Without
-        lossless semi-sync, only a large loss is refused.
-        """
-        failed = self.frozen.failed
-        # On MariaDB, a leftover replica position can name transactions that no replica was ever sent.
-        logged = executed_by(replace(failed, gtid_slave_pos=""), like=best.has)
-        lacking = exclude_originated_on(logged - best.has, failed, ())
-
-        def usefulness(holder: Instance) -> tuple[int, bool]:
-            return (lacking & transactions_on(holder, failed)).count, holder.is_last_check_valid
-
-        for holder in sorted(self.frozen.strays, key=usefulness, reverse=True) if lacking else ():
-            is_lossless = self.policy.durability.is_managed or any(
-                map(has_lossless_settings, (failed, holder))
-            )
-            if is_lossless and (missing := lacking & executed_by(holder, like=best.has)):
-                return self._refusal_for(holder, missing)
-            # The previous failover leaves a replica behind if it cannot apply its relay log in time.
-            if (missing := lacking & transactions_on(holder, failed)).count > MAX_ABANDONED_TRANSACTIONS:
-                return self._refusal_for(holder, missing)
-        is_pending = self.policy.durability.is_managed and not failed.durability.is_protected
-        if lacking and is_pending and not self._loss and not failed.is_replica:
-            text = f"no replica has {format_gtids(lacking)}, which {failed.key} had from earlier masters"
-            cause = Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)
-            return Refusal(cause=cause, way=accept_loss_advice(failed.key))
-        return None
 
     def _why_loss_remains(self, best: PromotionOption) -> str:
         """Return why promoting this replica would not recover the master's lost data, or "" if it would."""
