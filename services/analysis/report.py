@@ -18,7 +18,7 @@ from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, match_p
 from services.analysis.restored_masters import with_write_gate
 from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import advice_for, structure_problems_of
-from services.cluster_record.record import WriteState
+from services.cluster_record.record import Place, WriteState
 from services.model.coordinates import BinlogCoordinates
 from services.model.fast_pickle import fast_pickle
 from services.model.instance import CheckOutcome, Instance
@@ -231,7 +231,7 @@ def _can_skip_analysis(facts: Facts) -> bool:
     record = facts.instance.cluster_record
     if facts.is_read_only_master and (record.writes is WriteState.WRITABLE or len(record.members) > 1):
         return False  # a master that started or was promoted read-only is an outage even without replicas
-    if any(member.is_unconfirmed for member in record.members):
+    if any(member.baseline.place is Place.UNKNOWN for member in record.members):
         return False  # its only replica may have become a second writer
     return facts.count_replicas == 0 and facts.is_valid and not facts.is_failing_to_connect
 

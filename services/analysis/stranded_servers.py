@@ -12,7 +12,7 @@ from services.cluster_record.lost_data import (
     replicas_with_lost_data,
     transactions_on,
 )
-from services.cluster_record.record import History, Member, Role
+from services.cluster_record.record import Member, MemberState, Role
 from services.cluster_record.reused_gtids import why_cannot_catch_up
 from services.cluster_record.write_gate import WriteReason
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
@@ -231,7 +231,7 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
         extra = exclude_originated_on(extra, master, ())  # the server may have been polled after the master
     if extra := extra | reused_gtids(server, master):
         return f"{server.key} has {format_gtids(extra)}, which {master.key} lacks"
-    if (member := master.cluster_record.member(server.key)) and member.history is History.DIVERGED:
+    if (member := master.cluster_record.member(server.key)) and member.state is MemberState.DIVERGED:
         return f"{server.key} has transactions that {master.key} lost in a restore"
     if needs_purged_logs(server, master):
         return f"{server.key} needs binary logs that {master.key} has purged"

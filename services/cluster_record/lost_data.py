@@ -7,8 +7,9 @@ from dataclasses import replace
 
 from services.cluster_record.record import (
     ClusterRecord,
-    History,
     Member,
+    MemberState,
+    Place,
     Role,
     WriteState,
 )
@@ -75,8 +76,10 @@ def extra_writes_from(author: Instance, holder: Instance, master: Instance) -> T
 def has_taken_over(replica: Instance, member: Member, master: Instance) -> bool:
     """Return whether a replica was made writable after the master, and has writes that the master lacks."""
     was_seen = master.cluster_record.writes is not WriteState.NEVER
-    is_new = was_seen and not replica.read_only and not member.is_writable and not replica.in_group
-    return (member.was_promoted or is_new) and bool(extra_writes_from(replica, replica, master))
+    is_new = was_seen and not replica.read_only and not member.baseline.is_writable and not replica.in_group
+    return (member.state is MemberState.OWN_WRITES or is_new) and bool(
+        extra_writes_from(replica, replica, master)
+    )
 
 
 def role_elsewhere(server: Instance, master: Instance, other: Instance) -> Role | None:
@@ -149,7 +152,9 @@ def was_reloaded(before: Instance, after: Instance, record: ClusterRecord) -> bo
 
 def is_second_writer(server: Instance, member: Member, master: Instance) -> bool:
     """Return whether a member was promoted without being noticed, while the master was down."""
-    is_root = member.is_unconfirmed and not server.read_only and not server.replication_running
+    is_root = (
+        member.baseline.place is Place.UNKNOWN and not server.read_only and not server.replication_running
+    )
     is_member = is_root and is_recorded_server(server, member, master.cluster_record)
     return is_member and bool(extra_writes_from(server, server, master))
 
@@ -175,7 +180,7 @@ def may_succeed_unasked(successor: Instance, master: Instance) -> bool:
     While a DBA reloads a replica from a dump, the replica is writable and the master may be read-only.
     """
     member = master.cluster_record.member(successor.key)
-    if member is not None and member.was_restored and master.is_last_check_valid:
+    if member is not None and member.state is MemberState.UNVERIFIED and master.is_last_check_valid:
         return False
     is_rival = member is not None and is_second_writer(successor, member, master)
     if is_rival and not _started_during_outage(successor, master):
@@ -191,7 +196,7 @@ def _started_during_outage(server: Instance, master: Instance) -> bool:
 
 def is_recorded_server(server: Instance, member: Member, record: ClusterRecord) -> bool:
     """Return whether the server is the recorded member or has a copy of the cluster's data."""
-    if server.server_uuid == member.server_uuid and (server.server_uuid or not record.gtid_set):
+    if server.server_uuid == member.baseline.server_uuid and (server.server_uuid or not record.gtid_set):
         return True
     return shares_history(server, record)
 
@@ -203,14 +208,16 @@ def describe_data_loss(
     recorded = record.member(master.key)
     if recorded is None or record.master != master.key:
         return ""
-    is_other = recorded.server_uuid not in ("", master.server_uuid)
+    is_other = recorded.baseline.server_uuid not in ("", master.server_uuid)
     if not is_other and not record.has_different_start_time(master.started_at):
         return _lost_while_running(master, servers)
     executed = parse_gtids_for(master, master.executed)
     if missing := parse_gtids_for(master, record.gtid_set) - executed:
         return f"it lacks {format_gtids(missing)}, which it had before its restart"
     if is_other:
-        return f"it is a different server: its server_uuid is not the recorded {recorded.server_uuid}"
+        return (
+            f"it is a different server: its server_uuid is not the recorded {recorded.baseline.server_uuid}"
+        )
     # MariaDB has no server_uuid, and a restore may have changed the server_id in its GTIDs.
     author = replace(master, server_id=record.server_id or master.server_id)
     for server in servers:
@@ -246,7 +253,7 @@ def _lost_while_running(master: Instance, servers: Iterable[Instance]) -> str:
 def replicas_with_lost_data(record: ClusterRecord) -> tuple[list[Member], bool]:
     """Return the replicas that have data which a writable master lost, and whether all replicas do."""
     replicas = [member for member in record.members if member.role is Role.REPLICA and not member.is_detached]
-    ahead = [member for member in replicas if member.history is not History.SAME]
+    ahead = [member for member in replicas if member.is_ahead]
     return ahead, bool(ahead) and len(ahead) == len(replicas)
 
 
@@ -260,7 +267,7 @@ def master_before_data_loss(master: Instance) -> Instance:
         master,
         {
             **record.semi_sync_fields,
-            "server_uuid": recorded.server_uuid,
+            "server_uuid": recorded.baseline.server_uuid,
             "server_id": record.server_id or master.server_id,
             "gtid_slave_pos": "",
             "external_channels": record.external_channels,

@@ -114,7 +114,7 @@ def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | Non
     is_followed = any(
         server.key != root.key and server.receiver_state is ThreadState.RUNNING for server in members
     )
-    is_new = member is not None and not member.is_writable and root in members
+    is_new = member is not None and not member.baseline.is_writable and root in members
     is_new = is_new and may_succeed_unasked(root, master)
     return root.key if is_followed or (is_new and record.kind is not ClusterKind.STANDBY) else None
 

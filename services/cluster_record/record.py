@@ -16,10 +16,12 @@ from services.model.server_runs import is_same_run
 __all__ = [
     "NO_CLUSTER_RECORD",
     "SEMI_SYNC_FIELDS",
+    "Baseline",
     "ClusterKind",
     "ClusterRecord",
-    "History",
     "Member",
+    "MemberState",
+    "Place",
     "Role",
     "WriteState",
 ]
@@ -46,43 +48,63 @@ class WriteState(str, Enum):
     READ_ONLY = "read-only"
 
 
-class History(str, Enum):
-    """How a member compares with a master that was made writable after it had lost data."""
+class MemberState(str, Enum):
+    """What is known about a member's data."""
 
-    SAME = "same"
-    AHEAD = "ahead"  # has transactions that the master lost, but still replicates
-    DIVERGED = "diverged"  # has such transactions, and does not receive the master's new ones
+    FOLLOWING = "following"  # nothing is wrong with it
+    UNVERIFIED = "unverified"  # has not replicated since its discovery or a data loss
+    OWN_WRITES = "has own writes"  # was made writable and written to since the master was last writable
+    AHEAD = "ahead"  # has transactions that the master lost in a restore, but receives its new ones
+    DIVERGED = "diverged"  # has such transactions, and does not receive the new ones
+
+
+class Place(str, Enum):
+    IN_TREE = "in the tree"
+    UNKNOWN = "unknown"  # it was unreachable when the restarted master became writable
+    DETACHED = "detached"
+    LEFT = "left"  # it has been detached for so long that the write gate ignores it
+
+
+@fast_pickle
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Baseline:
+    """A member as it was when the master was last writable. Nothing in it can indicate a promotion."""
+
+    server_uuid: str = ""
+    place: Place = Place.IN_TREE
+    is_writable: bool = False
+    extra_gtids: str = ""
+    """Its transactions that the master neither had nor wrote."""
 
 
 @fast_pickle
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
     key: InstanceKey
-    server_uuid: str = ""
     role: Role = Role.REPLICA
-    is_detached: bool = False
-    is_writable: bool = False
-    """Recorded, like ``is_detached``, while the master was writable, so neither indicates a promotion."""
-    has_left: bool = False
-    history: History = History.SAME
+    state: MemberState = MemberState.FOLLOWING
+    baseline: Baseline = Baseline()
     acknowledging_run: int = 0
     """The server's start time when last seen with replica-side semi-sync, or 0 if that was disabled since."""
-    is_unconfirmed: bool = False
-    """Set if the member was unreachable when the restarted master became writable, until seen read-only."""
-    was_promoted: bool = False
-    """Whether the member was made writable and has accepted writes since the master was last writable."""
-    was_restored: bool = False
-    """Whether the member may be a restored copy: it has not replicated since its discovery or a data loss."""
     diverged_run: int = 0
     """The server's start time when it diverged. Equal GTIDs count only after a restart, as in a restore."""
     orphaned_gtids: str = ""
     """The member's transactions that were missing on both the master and the server that wrote them."""
     are_gtids_reused: bool = False
     """Whether the originating server has since reused some of the orphaned GTIDs for other transactions."""
-    old_orphans: str = ""
-    """Its orphaned GTIDs when the master was last writable, which therefore indicate no promotion."""
-    old_errant: str = ""
-    """Its errant transactions when the master was last writable."""
+
+    @property
+    def is_detached(self) -> bool:
+        return self.baseline.place in (Place.DETACHED, Place.LEFT)
+
+    @property
+    def has_left(self) -> bool:
+        return self.baseline.place is Place.LEFT
+
+    @property
+    def is_ahead(self) -> bool:
+        """Return whether it has transactions that the master lost."""
+        return self.state in (MemberState.AHEAD, MemberState.DIVERGED)
 
 
 @fast_pickle

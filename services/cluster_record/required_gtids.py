@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from services.cluster_record.lost_data import has_lossless_ended, parse_gtids_for, transactions_on
-from services.cluster_record.record import ClusterKind, ClusterRecord, History, Member, Role
+from services.cluster_record.record import ClusterKind, ClusterRecord, Member, Role
 from services.model.holdings import authored_by
 from services.model.instance import Instance
 from services.model.lossless import why_not_lossless
@@ -34,7 +34,7 @@ def required_gtids(record: ClusterRecord, master: Instance, servers: Iterable[In
         member = record.member(server.key)
         if member is not None and _shows_acknowledgements(server, member, master):
             held = authored_by(master, transactions_on(server, master))
-            is_current = not member.is_detached and member.history is History.SAME
+            is_current = not member.is_detached and not member.is_ahead
             required |= held if is_current else held & logged
     return required
 

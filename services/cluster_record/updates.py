@@ -7,20 +7,26 @@ from dataclasses import replace
 
 from services.cluster_record.lost_data import (
     describe_data_loss,
-    has_taken_over,
     in_deleted_domains,
-    is_second_writer,
     parse_gtids_for,
     records_of,
     role_elsewhere,
     transactions_on,
 )
+from services.cluster_record.members import (
+    SETTLED_SECONDS,
+    MasterPoll,
+    after_data_loss,
+    new_member,
+    next_member,
+)
 from services.cluster_record.record import (
     SEMI_SYNC_FIELDS,
+    Baseline,
     ClusterKind,
     ClusterRecord,
-    History,
     Member,
+    MemberState,
     Role,
     WriteState,
 )
@@ -28,16 +34,14 @@ from services.cluster_record.required_gtids import inherited_by, required_after_
 from services.cluster_record.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
 from services.model.channel import NETWORK_ERRNOS
 from services.model.external_channel import ExternalChannel
-from services.model.holdings import authored_by, exclude_originated_on
+from services.model.holdings import authored_by
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.rejoin_state import is_refused_by_source
-from services.model.server_runs import is_same_run
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 
 __all__ = [
-    "SETTLED_SECONDS",
     "Pending",
     "mark_restored",
     "stray_members",
@@ -45,10 +49,6 @@ __all__ = [
     "with_commanded_state",
 ]
 
-SETTLED_SECONDS = 60.0
-"""The time after which a detached member counts as removed, and a read-only master as a standby."""
-_STARTUP_GRACE_SECONDS = 10
-"""For this long after startup, a replica can appear to replicate although its source will reject it."""
 _MAX_WRITERS = 16
 
 Pending = Mapping[InstanceKey, tuple[object, float]]
@@ -87,7 +87,7 @@ def mark_restored(record: ClusterRecord, key: InstanceKey) -> ClusterRecord:
     member = record.member(key)
     if member is None or member.role is Role.GROUP_MEMBER:
         return record
-    return _with_member(record, replace(member, was_restored=True, diverged_run=0))
+    return _with_member(record, after_data_loss(member))
 
 
 def with_commanded_state(record: ClusterRecord, master: Instance) -> ClusterRecord:
@@ -116,7 +116,7 @@ def _with_member(record: ClusterRecord, member: Member) -> ClusterRecord:
 
 def _with_orphans(record: ClusterRecord, master: Instance, cluster: Sequence[Instance]) -> ClusterRecord:
     """Record the GTIDs that the source of a restored master will reuse if it is made writable."""
-    if not _master_of(record).was_restored:
+    if _master_of(record).state is not MemberState.UNVERIFIED:
         return record
     for server in cluster:
         if server.key != master.key and (member := record.member(server.key)) is not None:
@@ -136,7 +136,8 @@ def _with_master(record: ClusterRecord, master: Instance, old: Instance, former_
         kind = record.kind
         role = Role.MASTER if kind is ClusterKind.STANDBY else Role.REPLICA
         # A former master is not a rival, even if it was never writable, or its last poll still shows it so.
-        former = replace(_master_of(record), is_writable=not old.read_only and old.is_last_check_valid)
+        former, is_writable = _master_of(record), not old.read_only and old.is_last_check_valid
+        former = replace(former, baseline=replace(former.baseline, is_writable=is_writable))
         record = _with_member(
             record, replace(former, role=Role.MASTER) if former.role is Role.REPLICA else former
         )
@@ -152,7 +153,11 @@ def _with_master(record: ClusterRecord, master: Instance, old: Instance, former_
         external_channels=record.external_channels,
         required_gtids=inherited_by(master, old, record),
     )
-    return _with_member(new, Member(key=master.key, server_uuid=master.server_uuid, role=role))
+    return _with_member(new, _entry_for(master, role))
+
+
+def _entry_for(master: Instance, role: Role) -> Member:
+    return Member(key=master.key, role=role, baseline=Baseline(server_uuid=master.server_uuid))
 
 
 def _settings_of(channels: Sequence[ExternalChannel]) -> tuple[ExternalChannel, ...]:
@@ -171,7 +176,6 @@ class _RecordUpdate:
 
     def __init__(self, record: ClusterRecord, master: Instance, topology: Topology, pending: Pending) -> None:
         self._before, self._master, self._topology, self._was_pending = record, master, topology, pending
-        self._takes_writes = master.is_last_check_valid and not master.read_only
         self.pending: dict[InstanceKey, tuple[object, float]] = {}
 
     def record(self, cluster: Sequence[Instance]) -> ClusterRecord:
@@ -181,29 +185,17 @@ class _RecordUpdate:
         members = [self._master_entry()]
         keys = (inside | {member.key for member in before.members}) - {master.key}
         others = [self._topology.instances[key] for key in keys if key in self._topology.instances]
-        # Until the master is writable again, the write gate needs the uuid under which a member has written.
-        is_interrupted = before.writes is WriteState.WRITABLE and not self._takes_writes
-        for key in keys:
-            if (server := self._topology.instances.get(key)) is not None:  # otherwise it was forgotten
-                member = before.member(key) or Member(
-                    key=key,
-                    server_uuid=server.server_uuid,
-                    is_writable=self._takes_writes and not server.read_only,
-                    was_restored=not server.replication_running,
-                )
-                if key in inside:
-                    member = _refresh_member(member, server, keeps_uuid=is_interrupted)
-                    member = self._update_history(member, server, has_lost=has_lost)
-                was_promoted = not self._takes_writes and has_taken_over(server, member, master)
-                member = replace(member, was_promoted=was_promoted)
-                member = update_orphaned_gtids(member, server, master, others, has_lost=has_lost)
-                member = replace(
-                    member,
-                    is_unconfirmed=self._is_unconfirmed(member, server),
-                    old_orphans=member.orphaned_gtids if self._takes_writes else member.old_orphans,
-                    old_errant=server.gtid_errant if self._takes_writes else member.old_errant,
-                )
-                members.append(self._confirm_state(member, server, is_detached=key not in inside))
+        poll = MasterPoll(
+            master=master,
+            record=before,
+            topology=self._topology,
+            has_lost_data=has_lost,
+            track=self._track_state,
+        )
+        for server in others:
+            member = before.member(server.key) or new_member(server, poll)
+            member = next_member(member, server, poll, is_in_tree=server.key in inside)
+            members.append(update_orphaned_gtids(member, server, master, others, has_lost=has_lost))
         record = replace(before, members=tuple(sorted(members, key=lambda entry: entry.key)))
         record = replace(record, required_gtids=required_after_poll(record, master, others))
         if not master.read_only:
@@ -224,10 +216,10 @@ class _RecordUpdate:
     def _master_entry(self) -> Member:
         master, own = self._master, _master_of(self._before)
         if master.in_group or (master.group_state and master.read_only and self._may_be_in_group()):
-            return replace(own, role=Role.GROUP_MEMBER, server_uuid=master.server_uuid)
+            return _entry_for(master, Role.GROUP_MEMBER)
         if master.read_only:
             return replace(own, role=Role.MASTER) if master.external_channels else own
-        return Member(key=master.key, server_uuid=master.server_uuid, role=Role.MASTER)
+        return _entry_for(master, Role.MASTER)
 
     def _may_be_in_group(self) -> bool:
         """Return whether the master counts as a member of its stopped group, having never run standalone."""
@@ -264,7 +256,7 @@ class _RecordUpdate:
         )
         for replica in members:
             member = self._before.member(replica.key)
-            is_intact = member is not None and member.history is History.SAME and not member.orphaned_gtids
+            is_intact = member is not None and not member.is_ahead and not member.orphaned_gtids
             if is_intact and replica.master_key == master.key and replica.last_io_errno in NETWORK_ERRNOS:
                 sent |= transactions_on(replica, master) - in_deleted_domains(replica, master, self._before)
         later = authored_by(master, sent - executed)
@@ -294,109 +286,9 @@ class _RecordUpdate:
         self.pending[key] = state, since if before == state else self._topology.now
         return self._master.seen_at - self.pending[key][1]
 
-    def _is_unconfirmed(self, member: Member, server: Instance) -> bool:
-        before, master = self._before, self._master
-        was_master = before.writes is not WriteState.NEVER
-        is_reopened = (
-            was_master and not master.read_only and before.has_different_start_time(master.started_at)
-        )
-        if not server.is_last_check_valid:
-            return member.is_unconfirmed or (is_reopened and not member.is_detached)
-        # A node may have reopened the master in this member's absence, and stopped before it recorded that.
-        was_missed = is_reopened and is_same_run(master.durability.started_at, master.started_at)
-        is_suspect = member.is_unconfirmed or (
-            was_missed and not member.is_detached and not member.is_writable
-        )
-        return is_suspect and not server.read_only and not server.replication_running
-
-    def _confirm_state(self, member: Member, server: Instance, *, is_detached: bool) -> Member:
-        """Record a member as detached or writable, but only after a later poll shows the master writable."""
-        if not is_detached:
-            member = replace(member, is_detached=False, has_left=False)
-        if server.read_only:
-            member = replace(member, is_writable=False)
-        is_new = is_detached or member.is_writable == server.read_only
-        if member.has_left or not is_new:
-            return member
-        state = is_detached, not server.read_only, self._takes_writes
-        seconds = self._track_state(member.key, state)
-        if not self._takes_writes or seconds <= 0 or is_second_writer(server, member, self._master):
-            return member
-        return replace(
-            member,
-            is_detached=is_detached,
-            is_writable=not server.read_only,
-            has_left=is_detached and seconds >= SETTLED_SECONDS and not self._is_migration_to(server),
-            is_unconfirmed=member.is_unconfirmed and not server.is_last_check_valid,
-        )
-
-    def _is_migration_to(self, server: Instance) -> bool:
-        """Detect a migration to this server: the master has no replicas, and no writes since the split."""
-        master = self._master
-        if not master.executed or self._topology.replicas_of(master.key):
-            return False
-        return not parse_gtids_for(master, master.executed) - transactions_on(server, master)
-
-    def _is_following(self, server: Instance) -> bool:
-        """Return whether the master's new transactions reach the server, through all sources in between."""
-        chain: dict[InstanceKey, Instance] = {}
-        while server.key not in chain and server.key != self._master.key:
-            chain[server.key] = server
-            server = self._topology.instances.get(server.master_key, self._master)
-        return all(link.is_last_check_valid and link.replication_running for link in chain.values())
-
-    def _update_history(self, member: Member, server: Instance, *, has_lost: bool) -> Member:
-        """Record whether a member has transactions that the master lost before it was made writable."""
-        master = self._master
-        if master.read_only or not (has_lost or member.history is not History.SAME):
-            return member
-        extra = transactions_on(server, master) - parse_gtids_for(master, master.executed)
-        extra = exclude_originated_on(extra, server, ()) if not server.is_mariadb else extra  # ignore errant
-        if member.history is History.DIVERGED and is_same_run(member.diverged_run, server.started_at):
-            history = History.DIVERGED
-        elif self._is_following(server):  # it may have been polled after the master
-            lost = parse_gtids_for(master, self._before.gtid_set if has_lost else member.orphaned_gtids)
-            is_ahead = extra & lost or exclude_originated_on(extra, master, ())
-            history = History.AHEAD if is_ahead else History.SAME
-        elif master.is_last_check_valid and extra:
-            history = History.DIVERGED
-        else:  # the master may have reused the GTIDs of the transactions that it lost
-            history = member.history
-        if history is not History.SAME:
-            self._track_state(member.key, history)
-        # A GTID can be reused only by the server that originally generated it.
-        is_new = history is History.DIVERGED and bool(authored_by(master, extra))
-        return replace(
-            member, history=history, diverged_run=server.started_at if is_new else member.diverged_run
-        )
-
 
 def _group_kind(server: Instance) -> ClusterKind:
     return ClusterKind.GALERA if server.is_galera_node else ClusterKind.GROUP
-
-
-def _refresh_member(member: Member, server: Instance, *, keeps_uuid: bool) -> Member:
-    """Update the entry of a server in the master's tree. Its server_uuid is accepted while it replicates."""
-    run = member.acknowledging_run
-    if server.semi_sync_replica_enabled:
-        run = run if is_same_run(run, server.started_at) else server.started_at
-    elif is_same_run(run, server.started_at):
-        run = 0
-    role = Role.REPLICA
-    if server.in_group or server.follows_group_primary:
-        role = Role.GROUP_MEMBER
-    elif member.role is Role.MASTER and not server.is_last_check_valid:
-        role = Role.MASTER  # a dead co-master is in its successor's tree only because of its last poll
-    return replace(
-        member,
-        role=role,
-        server_uuid=server.server_uuid
-        if server.replication_running and not keeps_uuid
-        else member.server_uuid,
-        acknowledging_run=run,
-        was_restored=member.was_restored
-        and not (server.replication_running and server.uptime_seconds > _STARTUP_GRACE_SECONDS),
-    )
 
 
 def stray_members(cluster: Cluster, topology: Topology) -> tuple[Instance, ...]:

@@ -24,7 +24,7 @@ from services.cluster_record.objections import (
     WriteReason,
     command_for,
 )
-from services.cluster_record.record import ClusterKind, Role, WriteState
+from services.cluster_record.record import ClusterKind, MemberState, Role, WriteState
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance
@@ -224,7 +224,7 @@ def _unrelated_predecessors(master: Instance, known: Mapping[InstanceKey, Instan
     return [
         server
         for member, server in members
-        if member.role is Role.MASTER and server.executed and not member.was_restored
+        if member.role is Role.MASTER and server.executed and member.state is not MemberState.UNVERIFIED
     ]
 
 

@@ -341,7 +341,7 @@ class Deletions:
         member = master.cluster_record.member(server.key)
         is_member = facts.server.name in (
             facts.recorded and facts.recorded.name,
-            member and member.server_uuid,
+            member and member.baseline.server_uuid,
         )
         is_saved = deletion.has_begun or not facts.save_error
         lacking: list[str] = []

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.cluster_record.record import Role
+from services.cluster_record.record import MemberState, Role
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
@@ -232,7 +232,7 @@ def _lacks_own_transactions(server: Instance, master: Instance) -> bool:
 def is_restored_master(server: Instance, master: Instance) -> bool:
     """Return whether a former master has lost transactions, and has not replicated since."""
     member = master.cluster_record.member(server.key)
-    return member is not None and member.role is Role.MASTER and member.was_restored
+    return member is not None and member.role is Role.MASTER and member.state is MemberState.UNVERIFIED
 
 
 def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:

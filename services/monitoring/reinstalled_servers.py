@@ -43,4 +43,4 @@ def _is_reinstalled(server: Instance, topology: Topology) -> bool:
         return False
     masters = (topology.instances.get(cluster.master_key) for cluster in topology.clusters)
     entries = (master.cluster_record.member(server.key) for master in masters if master is not None)
-    return any(entry is not None and entry.server_uuid != server.server_uuid for entry in entries)
+    return any(entry is not None and entry.baseline.server_uuid != server.server_uuid for entry in entries)

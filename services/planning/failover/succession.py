@@ -13,7 +13,7 @@ from services.cluster_record.lost_data import (
     shares_history,
     transactions_on,
 )
-from services.cluster_record.record import ClusterKind, History, Role, WriteState
+from services.cluster_record.record import ClusterKind, MemberState, Role, WriteState
 from services.cluster_record.required_gtids import logged_on
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
 from services.model.gtid_text import format_gtids
@@ -55,7 +55,9 @@ class SuccessionCheck:
         )
         is_reverting = policy.forced and are_all_ahead
         self._is_replaced = bool(self._loss) or is_reverting
-        self._diverged = {peer.key for peer in ahead if peer.history is History.DIVERGED and not is_reverting}
+        self._diverged = {
+            peer.key for peer in ahead if peer.state is MemberState.DIVERGED and not is_reverting
+        }
         if self._is_replaced:
             policy = replace(policy, keeps_surplus=True)
             frozen = replace(
@@ -229,7 +231,11 @@ def _why_unfit(replica: Instance, failed: Instance, executed: str) -> str:
     # The record alone is no proof: it keeps the GTIDs of a replica that was restored between two polls.
     if member is not None and member.are_gtids_reused and _has_forked(replica, failed):
         return f"has {member.orphaned_gtids} from before a restore, and skips new ones with these GTIDs"
-    is_unproven = member is not None and member.was_restored and record.writes is not WriteState.NEVER
+    is_unproven = (
+        member is not None
+        and member.state is MemberState.UNVERIFIED
+        and record.writes is not WriteState.NEVER
+    )
     known = replace(record, gtid_set=",".join(filter(None, (record.gtid_set, executed))))
     if is_unproven and (replica.executed or record.gtid_set) and not shares_history(replica, known):
         return f"has never been seen replicating from {failed.key}, and has none of its transactions"

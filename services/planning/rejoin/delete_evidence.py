@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
-from services.cluster_record.record import History
+from services.cluster_record.record import MemberState
 from services.cluster_record.reused_gtids import orphaned_transactions, purged_on
 from services.model.durability_policy import is_excluded_from_automation, is_master_in_service
 from services.model.gtid_text import parse_gtids
@@ -70,11 +70,11 @@ def with_recorded_identity(replica: Instance, master: Instance) -> Instance | No
     So is a replica that was itself restored, perhaps to recover rows.
     """
     member = master.cluster_record.member(replica.key)
-    if member is None or member.history is not History.SAME or member.was_restored:
+    if member is None or member.is_ahead or member.state is MemberState.UNVERIFIED:
         return None
     if replica.cluster_name != master.cluster_name:
         return None
-    return replace(replica, server_uuid=member.server_uuid)
+    return replace(replica, server_uuid=member.baseline.server_uuid)
 
 
 def has_restarted_since(failed: Instance, returned: Instance) -> bool:
@@ -167,7 +167,7 @@ def with_reused_gtids(
     reused = orphans & facts.master_executed
     if frozen is not None:
         reused |= gtids_reused_since_failover(frozen, server, master)
-    has_diverged = member is not None and member.history is not History.SAME
+    has_diverged = member is not None and member.is_ahead
     may_hide_extra = authored_by(master, transactions_on(server, master) if has_diverged else orphans)
     # The master refused this replica over GTIDs that it lacked. If it has them since, it has reused them.
     is_refused = server.master_key == master.key and is_refused_by_source(server)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from services.cluster_record.updates import SETTLED_SECONDS
+from services.cluster_record.members import SETTLED_SECONDS
 from tests.support.changes.dba_actions import commit, execute, is_writable, run_command, stays_read_only
 from tests.support.changes.healing import self_healing_cluster
 

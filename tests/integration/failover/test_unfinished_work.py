@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from services.cluster_record.updates import SETTLED_SECONDS
+from services.cluster_record.members import SETTLED_SECONDS
 from tests.support.changes.dba_actions import (
     WATCH_SECONDS,
     back_up_servers,

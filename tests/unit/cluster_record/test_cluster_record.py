@@ -3,18 +3,18 @@
 import pytest
 
 from services.analysis import AnalysisCode
+from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.outside_promotions import find_manual_promotion
 from services.cluster_record.record import (
     SEMI_SYNC_FIELDS,
     ClusterKind,
     ClusterRecord,
-    History,
     Member,
+    MemberState,
     Role,
     WriteState,
 )
 from services.cluster_record.stored_format import decode_record, encode_record
-from services.cluster_record.updates import SETTLED_SECONDS
 from services.cluster_record.write_gate import Condition, WriteReason
 from services.model.instance import Instance, ThreadState
 from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
@@ -117,9 +117,9 @@ def test_a_replica_stays_marked_diverged_until_it_may_have_been_restored():
     site.set("m", "m:1-2", read_only=False, started_at=5000)
     site.set("m", "m:1-9")
     site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING, last_io_errno=0)
-    assert site["m"].cluster_record.member(key("a")).history is History.DIVERGED
+    assert site["m"].cluster_record.member(key("a")).state is MemberState.DIVERGED
     site.set("a", started_at=7000)
-    assert site["m"].cluster_record.member(key("a")).history is History.SAME
+    assert site["m"].cluster_record.member(key("a")).state is MemberState.FOLLOWING
 
 
 def test_a_restored_replica_has_no_recorded_identity_until_it_replicates():
@@ -184,11 +184,11 @@ def test_a_logical_restore_of_the_master_is_detected_by_error_1236_on_a_replica(
     site.set("m", "m:1-2")
     site.set("m", "m:1-9")
     site.set("a", receiver_state=ThreadState.RUNNING, last_io_errno=0)
-    assert site["m"].cluster_record.member(key("a")).history is History.DIVERGED
+    assert site["m"].cluster_record.member(key("a")).state is MemberState.DIVERGED
     site.set("a", receiver_state=ThreadState.STOPPED)
     site.set("a", "m:1-2")  # the replica is restored too
     site.set("a", "m:1-9", receiver_state=ThreadState.RUNNING)
-    assert site["m"].cluster_record.member(key("a")).history is History.SAME
+    assert site["m"].cluster_record.member(key("a")).state is MemberState.FOLLOWING
 
 
 def test_a_server_never_seen_replicating_has_no_recorded_identity():

@@ -8,6 +8,7 @@ import pytest
 
 from services.analysis.lone_dead_masters import continuation_advice
 from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
+from services.cluster_record.record import MemberState
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import Condition
 from services.model.instance import CheckOutcome, Observation, ThreadState
@@ -163,4 +164,4 @@ def test_a_poll_from_before_a_takeover_does_not_mark_the_old_master_as_promoted(
     refused = Observation(key=key("a"), outcome=CheckOutcome.REFUSED)
     site.inventory.observe([refused], now=site.now, utc="2026-11-23T08:00:00Z")
     site.inventory.findings(site.now)
-    assert not site["a"].cluster_record.member(key("m")).was_promoted
+    assert site["a"].cluster_record.member(key("m")).state is MemberState.FOLLOWING

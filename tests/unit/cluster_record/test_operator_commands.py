@@ -2,8 +2,8 @@
 
 import pytest
 
+from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.record import ClusterKind, WriteState
-from services.cluster_record.updates import SETTLED_SECONDS
 from services.cluster_record.write_gate import Condition
 from services.model.external_channel import ExternalChannel
 from services.model.instance import ThreadState

@@ -7,9 +7,9 @@ import pytest
 
 from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import check_write_gate
+from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
 from services.cluster_record.record import ClusterKind
-from services.cluster_record.updates import SETTLED_SECONDS
 from services.cluster_record.write_gate import Condition, WriteReason
 from services.model.cluster import ClusterIdentity
 from services.model.commit_wait import CommitWait, WaitCause
