@@ -38,7 +38,6 @@ __all__ = [
     "is_second_writer",
     "master_before_data_loss",
     "may_be_in_errant_reset",
-    "may_succeed_unasked",
     "parse_gtids_for",
     "records_of",
     "replicas_with_lost_data",
@@ -172,26 +171,6 @@ def records_of(root: Instance, servers: Iterable[Instance]) -> list[ClusterRecor
 
 def shares_history(server: Instance, record: ClusterRecord) -> bool:
     return bool(parse_gtids_for(server, server.executed) & parse_gtids_for(server, record.gtid_set))
-
-
-def may_succeed_unasked(successor: Instance, master: Instance) -> bool:
-    """Return whether a writable server has the data to be a new master, rather than being reloaded.
-
-    While a DBA reloads a replica from a dump, the replica is writable and the master may be read-only.
-    """
-    member = master.cluster_record.member(successor.key)
-    if member is not None and member.state is MemberState.UNVERIFIED and master.is_last_check_valid:
-        return False
-    is_rival = member is not None and is_second_writer(successor, member, master)
-    if is_rival and not _started_during_outage(successor, master):
-        return False  # both may have taken writes at once, and only an operator can choose which to keep
-    history = parse_gtids_for(successor, master.cluster_record.gtid_set or master.executed)
-    return not history or bool(history & parse_gtids_for(successor, successor.executed))
-
-
-def _started_during_outage(server: Instance, master: Instance) -> bool:
-    is_down = bool(master.seen_at) and master.last_check_outcome.is_connection_failure
-    return is_down and server.uptime_seconds < server.seen_at - master.seen_at
 
 
 def is_recorded_server(server: Instance, member: Member, record: ClusterRecord) -> bool:

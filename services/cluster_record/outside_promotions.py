@@ -1,44 +1,57 @@
-"""Decides when a server that was promoted manually or by another tool replaces the recorded master."""
+"""Detects that a DBA, another tool or a group has given the cluster another master."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Mapping
 
 from services.cluster_record.lost_data import (
     has_taken_over,
     is_recorded_server,
-    may_succeed_unasked,
+    is_second_writer,
     parse_gtids_for,
     shares_history,
     transactions_on,
 )
-from services.cluster_record.record import ClusterKind, ClusterRecord, Member, Role, WriteState
+from services.cluster_record.record import ClusterKind, ClusterRecord, Member, MemberState, Role, WriteState
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.rejoin_state import (
+    is_refused_by_source,
+    transactions_missing_on_successor,
+    why_not_comparable,
+)
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import Topology
 
-__all__ = ["find_manual_promotion", "why_cannot_follow_promotion"]
+__all__ = ["find_outside_promotion", "is_out_of_service", "replicates_from", "why_cannot_follow_promotion"]
+
+Servers = Mapping[InstanceKey, Instance]
 
 
-def find_manual_promotion(master: Instance, topology: Topology) -> InstanceKey | None:
-    """Return the writable root that has replaced the recorded master, once the members replicate from it."""
-    record = master.cluster_record
-    if record.kind in (ClusterKind.GROUP, ClusterKind.GALERA):  # a former primary must not be fenced
-        return None
-    root = _writable_root(master, topology)
-    if root is None or root.key == master.key:
-        return _replacement_root(master, topology) or _promoted_replica(master, topology)
-    is_below = master.receiver_state is ThreadState.RUNNING or (
-        master.is_last_check_valid and master.read_only
-    )
-    return root.key if is_below and _recorded_as(root, record) else None
+def find_outside_promotion(
+    master: Instance, servers: Servers, deposed: Collection[InstanceKey] = ()
+) -> InstanceKey | None:
+    """Return the server that has taken the place of the recorded master, if the polls leave no doubt.
+
+    ``servers`` must include the master's tree, and the members in other trees with their sources.
+    """
+    if master.follows_group_primary:
+        primary = servers.get(master.replication_group_primary_key)
+        return (
+            primary.key if primary is not None and primary.serves_group and not primary.is_replica else None
+        )
+    for former in (servers[key] for key in deposed if key in servers):
+        if _is_reinstated(former, master, servers):
+            return former.key
+    new = _promoted_source(master, servers) or _promoted_member(master, servers)
+    return new.key if new is not None and new.key not in deposed else None
 
 
 def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology) -> str:
     record = old.cluster_record
     cluster = topology.cluster_of(new.key)
     has_member = cluster is not None and any(map(record.member, cluster.instance_keys))
-    is_group = old.in_group or record.kind in (ClusterKind.GROUP, ClusterKind.GALERA)
+    is_group = old.in_group or _is_group(record)
     checks = (
         (record.master != old.key, f"{old.key} is not the recorded master of a cluster"),
         (new.key == old.key, f"{old.key} is already the recorded master"),
@@ -62,61 +75,96 @@ def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology
     return next((reason for fails, reason in checks if fails), "")
 
 
-def _is_out(master: Instance) -> bool:
+def is_out_of_service(master: Instance) -> bool:
+    """Return whether it takes no writes. A master that merely rejects logins may still be writable."""
     return master.last_check_outcome.is_connection_failure or (
         master.is_last_check_valid and master.read_only
     )
 
 
-def _has_left(replica: Instance, master: Instance) -> bool:
-    """Return whether a replica is writable and has stopped its channel to the master, without removing it."""
-    is_stopped = replica.master_key == master.key and replica.receiver_state is ThreadState.STOPPED
-    return is_stopped and not replica.read_only and not master.is_replica
+# The master has become a replica
 
 
-def _promoted_replica(master: Instance, topology: Topology) -> InstanceKey | None:
-    """Return the master's last replica if it takes the writes, as after RESET REPLICA without ALL."""
-    record, direct = master.cluster_record, topology.replicas_of(master.key)
-    if not _is_out(master) or record.kind is ClusterKind.STANDBY:
+def _promoted_source(master: Instance, servers: Servers) -> Instance | None:
+    """Return the writable server from which the master replicates: its only writable co-master, or its root."""
+    chain = _chain(master, servers)
+    top = chain[-1]
+    if top.master_key == master.key:  # a co-master may have failed since its last poll
+        writable = [server for server in chain if not server.read_only]
+        is_seen = any(server.is_last_check_valid for server in chain)
+        return writable[0] if master.read_only and len(writable) == 1 and is_seen else None
+    if top is master or not _is_writable_root(top):
         return None
-    replicas = [peer for peer in direct if peer.is_last_check_valid or master.is_last_check_valid]
-    if len(replicas) != 1 or (member := record.member(replicas[0].key)) is None:
+    is_moved = master.receiver_state is ThreadState.RUNNING or (
+        master.is_last_check_valid and master.read_only
+    )
+    is_member = not _is_group(master.cluster_record) and _recorded_as(top, master.cluster_record)
+    return top if (is_moved and is_member) or replicates_from(servers, master, top.key) else None
+
+
+# The master takes no writes, and a member does
+
+
+def _promoted_member(master: Instance, servers: Servers) -> Instance | None:
+    """Return the members' only writable root, unless it may as well head a cluster that was split off."""
+    record = master.cluster_record
+    if _is_group(record) or not is_out_of_service(master):  # a former primary must not be fenced
         return None
-    (new,) = replicas
-    others = (server for server in _reachable_members(record, topology) if server.key != new.key)
-    if not new.is_last_check_valid or not all(server.read_only for server in others):
+    members = [server for server in servers.values() if _is_reachable_member(server, record)]
+    roots = {server.key: _root_of(server, master, servers) for server in members}
+    writers = {
+        root.key: root for root in roots.values() if _is_writable_root(root) or _has_left(root, master)
+    }
+    replicas = [server for server in servers.values() if server.master_key == master.key]
+    if len(writers) != 1 or any(map(_is_receiving, replicas)):
         return None
-    has_written = has_taken_over(new, member, master) and may_succeed_unasked(new, master)
+    (new,) = writers.values()
+    member = _recorded_as(new, record)
+    is_followed = any(_is_receiving(server) and roots[server.key] is new for server in members)
+    # If the master is intentionally read-only, a replica that is merely down still counts as its replica.
+    is_deliberate = master.is_last_check_valid and record.writes is not WriteState.WRITABLE
+    is_abandoned = not any(replica.is_last_check_valid or is_deliberate for replica in replicas)
+    if member is None:
+        return new if is_abandoned and is_followed and _continues_cluster(new, record) else None
+    is_new = (
+        not (member.is_detached and member.baseline.is_writable)
+        and record.kind is not ClusterKind.STANDBY
+        and _may_succeed_unasked(new, member, master)
+    )
+    if _has_left(new, master):
+        return new if is_new and _has_replaced_in_place(new, member, master, members) else None
+    is_promoted = (is_new or is_followed) if is_abandoned else is_new and not member.is_detached
+    return new if is_promoted else None
+
+
+def _has_replaced_in_place(
+    new: Instance, member: Member, master: Instance, members: Collection[Instance]
+) -> bool:
+    """Return whether the master's last replica takes the writes, as after RESET REPLICA without ALL."""
+    others = [server for server in members if server.key != new.key]
+    is_alone = all(server.read_only and server.master_key != master.key for server in others)
     # A replica that is behind a reachable master is more likely stopped for repairs.
     lacking = parse_gtids_for(master, master.executed) - transactions_on(new, master)
-    is_behind = master.is_last_check_valid and lacking
-    return new.key if has_written and _has_left(new, master) and not is_behind else None
+    return is_alone and has_taken_over(new, member, master) and not (master.is_last_check_valid and lacking)
 
 
-def _replacement_root(master: Instance, topology: Topology) -> InstanceKey | None:
-    record = master.cluster_record
-    # Ignore detached read-only members and their replicas: they replicate from neither master.
-    members = [
-        server
-        for server in _reachable_members(record, topology)
-        if server.cluster_name == master.cluster_name or _writable_root(server, topology) is not None
-    ]
-    if not _is_out(master) or not members or len({server.cluster_name for server in members}) > 1:
-        return None
-    root = _writable_root(members[0], topology)
-    # If the master is intentionally read-only, a replica that is merely down still counts as its replica.
-    has_replica = record.writes is not WriteState.WRITABLE and topology.replicas_of(master.key)
-    if root is None or root.key == master.key or (has_replica and master.is_last_check_valid):
-        return None
-    member = _recorded_as(root, record)
-    if member is None and not _continues_cluster(root, record):
-        return None
-    is_followed = any(
-        server.key != root.key and server.receiver_state is ThreadState.RUNNING for server in members
-    )
-    is_new = member is not None and not member.baseline.is_writable and root in members
-    is_new = is_new and may_succeed_unasked(root, master)
-    return root.key if is_followed or (is_new and record.kind is not ClusterKind.STANDBY) else None
+def _may_succeed_unasked(successor: Instance, member: Member, master: Instance) -> bool:
+    """Return whether a writable server has the data to be a new master, rather than being reloaded.
+
+    While a DBA reloads a replica from a dump, the replica is writable and the master may be read-only.
+    """
+    if member.state is MemberState.UNVERIFIED and master.is_last_check_valid:
+        return False
+    is_rival = is_second_writer(successor, member, master)
+    if is_rival and not _started_during_outage(successor, master):
+        return False  # both may have taken writes at once, and only an operator can choose which to keep
+    history = parse_gtids_for(successor, master.cluster_record.gtid_set or master.executed)
+    return not history or bool(history & parse_gtids_for(successor, successor.executed))
+
+
+def _started_during_outage(server: Instance, master: Instance) -> bool:
+    is_down = bool(master.seen_at) and master.last_check_outcome.is_connection_failure
+    return is_down and server.uptime_seconds < server.seen_at - master.seen_at
 
 
 def _recorded_as(root: Instance, record: ClusterRecord) -> Member | None:
@@ -132,19 +180,93 @@ def _continues_cluster(root: Instance, record: ClusterRecord) -> bool:
     return record.writes is not WriteState.NEVER and shares_history(root, record) and not is_split_off
 
 
-def _reachable_members(record: ClusterRecord, topology: Topology) -> Iterator[Instance]:
-    for member in record.members:
-        server = topology.instances.get(member.key)
-        if server is None or member.key == record.master or member.has_left:
-            continue
-        is_up = server.is_last_check_valid and member.role is not Role.GROUP_MEMBER
-        if is_up and is_recorded_server(server, member, record):
-            yield server
+def _is_reachable_member(server: Instance, record: ClusterRecord) -> bool:
+    member = record.member(server.key)
+    if member is None or member.key == record.master or member.has_left or member.role is Role.GROUP_MEMBER:
+        return False
+    return server.is_last_check_valid and is_recorded_server(server, member, record)
 
 
-def _writable_root(server: Instance, topology: Topology) -> Instance | None:
-    cluster = topology.cluster_of(server.key)
-    root = topology.instances.get(cluster.master_key) if cluster and not cluster.is_fragment else None
-    if root is None or not root.is_last_check_valid or root.read_only or root.is_replica:
-        return None
-    return root
+def _root_of(server: Instance, master: Instance, servers: Servers) -> Instance:
+    """Return the top of a server's tree. A writable replica that has stopped its channel counts as one."""
+    chain = _chain(server, servers)
+    return next((link for link in chain if link.is_last_check_valid and _has_left(link, master)), chain[-1])
+
+
+def _has_left(replica: Instance, master: Instance) -> bool:
+    """Return whether a replica is writable and has stopped its channel to the master, without removing it."""
+    is_stopped = replica.master_key == master.key and replica.receiver_state is ThreadState.STOPPED
+    return is_stopped and not replica.read_only and not master.is_replica
+
+
+# A deposed master is followed again
+
+
+def _is_reinstated(former: Instance, master: Instance, servers: Servers) -> bool:
+    """Return whether a deposed master heads the cluster again, after a failback or a restore of all servers."""
+    if not former.is_last_check_valid or former.master_key.is_server_address:
+        return False
+    is_followed = replicates_from(servers, master, former.key)
+    others = [
+        peer for peer in servers.values() if peer.cluster_name == former.cluster_name and peer is not former
+    ]
+    if not former.read_only:
+        is_disputed = any(
+            (peer.is_last_check_valid and not peer.read_only) or is_refused_by_source(peer) for peer in others
+        )
+        return (is_followed or _was_left_for(servers, master, former.key)) and not is_disputed
+    # If only the successor was restored, its replicas have transactions that the old master lacks.
+    replicas = (
+        peer for peer in others if peer.master_key == master.key and not why_not_comparable(peer, former)
+    )
+    has_data = (former.executed or not master.executed) and former.downtime_reason != REBUILDING
+    return bool(is_followed and master.read_only and has_data) and not any(
+        transactions_missing_on_successor(replica, former) for replica in replicas
+    )
+
+
+def _was_left_for(servers: Servers, master: Instance, other: InstanceKey) -> bool:
+    """Return whether a master is down, and all its reachable replicas have moved to the other server."""
+    record = master.cluster_record
+    if not master.last_check_outcome.is_connection_failure or record.writes is not WriteState.WRITABLE:
+        return False
+    # A replica that missed the failover never followed this master, so it proves nothing.
+    followers = (m.key for m in record.members if m.role is Role.REPLICA and not m.is_detached)
+    reachable = [servers[key] for key in followers if key in servers and servers[key].is_last_check_valid]
+    return bool(reachable) and all(
+        replica.downtime_reason != LOST_IN_RECOVERY and replicates_from(servers, replica, other)
+        for replica in reachable
+    )
+
+
+# Replication chains
+
+
+def replicates_from(servers: Servers, replica: Instance, master: InstanceKey) -> bool:
+    """Return whether a server receives from ``master``, directly or through running IO threads."""
+    for link in _chain(replica, servers):
+        if link.key == master or not _is_receiving(link):
+            break
+        if link.master_key == master:
+            return True
+    return False
+
+
+def _chain(server: Instance, servers: Servers) -> list[Instance]:
+    """Return the server and its sources, nearest first. A ring ends before it would repeat."""
+    chain = {server.key: server}
+    while server.master_key in servers and server.master_key not in chain:
+        server = chain[server.master_key] = servers[server.master_key]
+    return list(chain.values())
+
+
+def _is_receiving(server: Instance) -> bool:
+    return server.is_last_check_valid and server.receiver_state is ThreadState.RUNNING
+
+
+def _is_writable_root(server: Instance) -> bool:
+    return server.is_last_check_valid and not server.read_only and not server.master_key.is_server_address
+
+
+def _is_group(record: ClusterRecord) -> bool:
+    return record.kind in (ClusterKind.GROUP, ClusterKind.GALERA)

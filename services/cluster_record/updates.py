@@ -74,10 +74,8 @@ def update_cluster_record(
         return record, {}  # a successor was polled before its channel to the old master was removed
     if cluster.master_key != master.key:  # now a replica, so a channel reset must not make it writable
         demoted = replace(_master_of(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
-        is_switch = record.member(cluster.master_key) is not None  # see `find_manual_promotion`
-        pending = {master.key: ("replica", topology.now)} if is_switch else {}
         record = _with_orphans(_with_member(record, demoted), master, topology.instances_of(cluster))
-        return replace(record, writes=WriteState.NEVER), pending
+        return replace(record, writes=WriteState.NEVER), {}
     update = _RecordUpdate(record, master, topology, pending)
     return update.record(topology.instances_of(cluster)), update.pending
 

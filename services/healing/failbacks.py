@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 
 from services.changes.cluster_view import FreshViews
+from services.cluster_record.outside_promotions import find_outside_promotion
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.monitoring.external_changes import has_failed_back
 
 __all__ = ["confirm_failback"]
 
@@ -28,7 +28,8 @@ async def confirm_failback(
     while True:
         view = await views.fresh_view_of(deposed, (successor, *awaited))
         servers = {server.key: server for server in view.instances}
-        if has_failed_back(servers, deposed, successor):
+        is_writer = deposed in servers and successor in servers and not servers[deposed].read_only
+        if is_writer and find_outside_promotion(servers[successor], servers, (deposed,)) == deposed:
             return servers[successor]
         members = servers[successor].cluster_record.members if successor in servers else ()
         keys = {successor, *(member.key for member in members)} - {deposed}

@@ -16,7 +16,7 @@ from operator import attrgetter
 
 import structlog
 
-from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
+from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -26,13 +26,11 @@ from services.model.topology.tree import ClusterIdentity, Topology, roots_withou
 from services.monitoring.cluster_aliases import ClusterAliases
 from services.monitoring.empty_clusters import EmptyClusters
 from services.monitoring.external_changes import (
-    Origin,
     find_adopting_master,
-    find_new_master,
     has_rejoined,
-    is_reinstated,
     is_replaced_by,
-    tree_origin,
+    may_yet_be_promoted,
+    successor_of,
 )
 from services.monitoring.inventory import Inventory
 from services.store.clusters import StoredCluster
@@ -163,25 +161,18 @@ class ClusterIdentities:
                 and topology.instances[root].seen_at
                 and root not in identified
                 and topology.instances[root].downtime_reason != REBUILDING
-                and tree_origin(topology, topology.instances[root]) is not Origin.UNDECIDED
+                and not may_yet_be_promoted(topology, topology.instances[root])
             ]
             if not new:
                 return
             for root in new:
                 try:
-                    await self._identify(topology, topology.instances[root])
+                    record = StoredCluster(id=secrets.token_hex(16), master_key=root)
+                    self._records[record.id] = await self._store.clusters.create(record)
                 except StoreError as error:
                     _log.warning("failed to store a cluster identity", cluster=str(root), reason=str(error))
                     return
             self._publish()
-
-    async def _identify(self, topology: Topology, root: Instance) -> None:
-        former = topology.cluster_of(root.former_master_key)
-        if former is not None and tree_origin(topology, root) is Origin.FAILOVER:
-            await self._record_failover(former.id, topology.instances[former.master_key], root.key)
-        else:
-            record = StoredCluster(id=secrets.token_hex(16), master_key=root.key)
-            self._records[record.id] = await self._store.clusters.create(record)
 
     async def _record_failover(self, cluster_id: str, old: Instance, master: InstanceKey) -> None:
         """Move the cluster's identity and alias to the new master, and mark the old master as deposed."""
@@ -251,76 +242,65 @@ class ClusterIdentities:
 
     async def _record_external_changes(self, topology: Topology) -> None:
         await self._record_imported_failovers(topology)
-        for cluster_id in list(self._inventory.cluster_records.pending_cluster_ids):
-            await self._record_manual_promotion(cluster_id, topology)
+        for cluster_id in [name for name, at in self._recovered_at.items() if at == math.inf]:
+            if not await self._is_recovering(cluster_id):
+                self._recovered_at[cluster_id] = topology.now
+        for cluster_id in list(self._records):
+            await self._follow_outside_promotion(cluster_id, topology)
         await self._end_deposals(topology)
         for record in self._superseded_records():
             await self._forget(record, "its master was promoted in another cluster")
         for record in list(self._records.values()):
             if self._has_merged(record, topology):
                 await self._forget(record, "its master has become a replica in another cluster")
-        await self._follow_new_masters(topology)
 
-    async def _follow_new_masters(self, topology: Topology) -> None:
-        for cluster in topology.clusters:
-            record = self._records.get(cluster.id)
-            master = find_new_master(topology, cluster, record.master_key) if record is not None else None
-            if record is None or master is None or master in self.deposed_keys:
-                continue
-            if await self._may_belong_elsewhere(master, record.id, topology):
-                continue
-            # The topology may predate a promotion, whose record must survive to fence the old master.
-            owner = self._find_by_master(master)
-            if owner is None or not any(deposed.cluster_id == owner.id for deposed in self._deposed):
-                await self._change_master(record, master)
+    async def _follow_outside_promotion(self, cluster_id: str, topology: Topology) -> None:
+        record = self._records.get(cluster_id)
+        old = topology.instances.get(record.master_key) if record is not None else None
+        new = successor_of(old, topology, self.deposed_keys) if old is not None else None
+        if record is None or old is None or new is None:
+            return
+        if new.key in self.deposed_keys:
+            await self._reinstate_fenced(record, new, old)
+        elif self._may_claim(record, old, new) and not (
+            new.is_replica and await self._is_recovering(cluster_id)
+        ):
+            await self._replace_master(
+                record, old, new
+            )  # orchestray's own promotions keep the channel at first
 
-    async def _may_belong_elsewhere(self, master: InstanceKey, cluster_id: str, topology: Topology) -> bool:
-        """Return whether a new master may have been promoted in another cluster that lists it as a member.
+    def _may_claim(self, record: StoredCluster, old: Instance, new: Instance) -> bool:
+        """Return whether the new master belongs to this cluster, rather than to another one."""
+        own = self._find_by_master(new.key)
+        if own is not None and (own.alias or own.promoted_at):  # it heads an established cluster
+            return False
+        if old.cluster_record.member(new.key) is not None:
+            return True
+        # A detached replica has a cluster of its own, which must not claim a master that it merely follows.
+        entries = (other.member(new.key) for other in self._inventory.cluster_records.records.values())
+        is_listed = any(entry is not None and not entry.has_left for entry in entries)
+        return old.cluster_name != new.cluster_name or (old.cluster_id == record.id and not is_listed)
 
-        A detached replica has a cluster of its own. If that cluster claimed the master that the replica
-        follows now, the old master would never be deposed. So the other cluster's first polls are awaited.
-        """
-        for other_id, membership in list(self._inventory.cluster_records.records.items()):
-            if other_id == cluster_id or membership.member(master) is None:
-                continue
-            other = topology.cluster_of(membership.master)
-            if other is not None and self._inventory.polls.awaiting_first_poll(other, topology, topology.now):
-                return True
-            await self._record_manual_promotion(other_id, topology)
-        return False
+    async def _reinstate_fenced(self, record: StoredCluster, former: Instance, master: Instance) -> None:
+        """Make a deposed master the master again. If it is writable, the Leader decides before it fences."""
+        is_fenced = former.read_only and any(
+            (entry.cluster_id, entry.key) == (record.id, former.key) and entry.seen_again_at
+            for entry in self._deposed
+        )
+        # A promotion removes the old channel last, so only a later poll of the successor counts.
+        is_current = master.seen_at > self._recovered_at.get(record.id, 0)
+        if is_fenced and is_current and not await self._is_recovering(record.id):
+            await self._change_master(record, former.key)
 
     async def _end_deposals(self, topology: Topology) -> None:
-        for cluster_id in [name for name, at in self._recovered_at.items() if at == math.inf]:
-            if not await self._is_recovering(cluster_id):
-                self._recovered_at[cluster_id] = topology.now
         for deposed in self._deposed:
             record = self._records.get(deposed.cluster_id)
             if record is None or not deposed.seen_again_at:  # fence it and report its data loss first
                 continue
             if has_rejoined(topology, deposed.key, record.master_key):
                 await self._record_rejoin(deposed, record.master_key)
-            elif is_reinstated(topology, deposed.key, record.master_key):
-                # A promotion removes the old channel last, so only a later poll of the successor counts.
-                seen_at = topology.instances[record.master_key].seen_at
-                if seen_at > self._recovered_at.get(record.id, 0) and not await self._is_recovering(
-                    record.id
-                ):
-                    await self._change_master(record, deposed.key)
             elif adopter := find_adopting_master(topology, deposed.key, record.id):
                 await self._record_rejoin(deposed, adopter)  # or it would be fenced if promoted there
-
-    async def _record_manual_promotion(self, cluster_id: str, topology: Topology) -> None:
-        """Record a manual promotion after the new master was mistaken for a separate cluster."""
-        record = self._records.get(cluster_id)
-        old = topology.instances.get(record.master_key) if record is not None else None
-        successor = find_manual_promotion(old, topology) if old is not None else None
-        if record is None or old is None or successor is None or successor in self.deposed_keys:
-            return
-        if topology.instances[successor].is_replica and await self._is_recovering(cluster_id):
-            return  # orchestray's own promotions pass through this state
-        own = self._find_by_master(successor)
-        if own is None or not (own.alias or own.promoted_at):  # otherwise it is an established cluster
-            await self._replace_master(record, old, topology.instances[successor])
 
     async def _is_recovering(self, cluster_id: str) -> bool:
         running = await self._store.journal.open_recoveries()
@@ -354,7 +334,7 @@ class ClusterIdentities:
         inherited = [deposed for deposed in self._deposed if own is not None and deposed.cluster_id == own.id]
         if own is not None:
             await self._forget(own, f"its master has replaced {old.key}")
-        if old.cluster_name == new.cluster_name and new.master_key != old.key:
+        if old.cluster_name == new.cluster_name and (old.is_replica or new.master_key != old.key):
             await self._change_master(record, new.key)
         else:
             await self._record_failover(record.id, old, new.key)

@@ -52,11 +52,6 @@ class ClusterRecordTracker:
         self._log_number = -1
         self._pending_at = 0.0
 
-    @property
-    def pending_cluster_ids(self) -> Collection[str]:
-        """Return the ids of the clusters in which a member is detached or has just become writable."""
-        return self._pending.keys()
-
     def polled(self, before: Instance, after: Instance) -> None:
         """Mark a server as polled, and compare its last two polls to detect a restore from backup."""
         self._polled.add(after.key)

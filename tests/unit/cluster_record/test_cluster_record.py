@@ -4,7 +4,6 @@ import pytest
 
 from services.analysis import AnalysisCode
 from services.cluster_record.members import SETTLED_SECONDS
-from services.cluster_record.outside_promotions import find_manual_promotion
 from services.cluster_record.record import (
     SEMI_SYNC_FIELDS,
     ClusterKind,
@@ -81,7 +80,7 @@ def test_a_second_writer_does_not_automatically_succeed_a_dead_master(replicas, 
     site.poll()
     site.set("a", "m:1-5 a:1", read_only=False, **DETACHED)
     site.poll()
-    assert find_manual_promotion(site["m"], site.topology) == successor
+    assert site.successor() == successor
     if successor is None:
         assert f"follow-promotion -i {key('m')} -d {key('a')}" in " ".join(site.finding().reasons)
 
@@ -138,7 +137,7 @@ def test_a_migration_is_followed_unless_the_old_master_went_on_writing(executed,
     site.set("m", executed)
     site.wait(SETTLED_SECONDS + 1)
     site.kill("m")
-    assert find_manual_promotion(site["m"], site.topology) == successor
+    assert site.successor() == successor
 
 
 def test_an_empty_server_at_the_address_of_a_replica_is_not_offered_as_a_master():

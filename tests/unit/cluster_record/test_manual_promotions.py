@@ -7,12 +7,11 @@ from dataclasses import replace
 import pytest
 
 from services.analysis.lone_dead_masters import continuation_advice
-from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
+from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.cluster_record.record import MemberState
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import Condition
 from services.model.instance import CheckOutcome, Observation, ThreadState
-from services.monitoring.external_changes import Origin, tree_origin
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
@@ -29,14 +28,14 @@ def test_a_detached_read_only_member_does_not_prevent_following_a_promotion():
     site.set("b", **DETACHED)
     site.kill("m")
     site.set("a", **DETACHED, read_only=False)
-    assert find_manual_promotion(site["m"], site.topology) == key("a")
+    assert site.successor() == key("a")
 
 
 def test_a_master_repointed_to_a_writable_member_is_replaced_even_if_not_replicating():
     site = Site("a")
     site.set("a", **DETACHED, read_only=False)
     site.set("m", read_only=True, master_key=key("a"), receiver_state=ThreadState.STOPPED)
-    assert find_manual_promotion(site["m"], site.topology) == key("a")
+    assert site.successor() == key("a")
 
 
 @pytest.mark.parametrize("is_master_below", [True, False])
@@ -52,7 +51,7 @@ def test_an_unrelated_server_at_a_members_address_does_not_succeed_the_master(
         site.set("m", master_key=key("a"), receiver_state=ThreadState.STOPPED)
     else:
         site.kill("m")
-    assert find_manual_promotion(site["m"], site.topology) == successor
+    assert site.successor() == successor
 
 
 @pytest.mark.parametrize(("delayed", "named"), [("a", "b"), ("b", "a")])
@@ -72,7 +71,7 @@ def test_the_master_that_takes_back_a_replica_does_not_succeed_a_split_off_serve
     site.identify("a")
     site.poll()
     site.set("b", master_key=key("m"))
-    assert find_manual_promotion(site["a"], site.topology) is None
+    assert site.successor("a") is None
 
 
 @pytest.mark.parametrize(("executed", "successor"), [("m:1-5 c:1", key("c")), ("c:1-9", None)])
@@ -83,7 +82,7 @@ def test_a_server_outside_the_record_succeeds_the_master_only_with_its_data(exec
     site.set("c", executed)
     site.kill("m")
     site.set("a", master_key=key("c"))
-    assert find_manual_promotion(site["m"], site.topology) == successor
+    assert site.successor() == successor
 
 
 def test_an_operator_can_declare_a_promotion_once_the_old_master_takes_no_writes():
@@ -96,7 +95,7 @@ def test_an_operator_can_declare_a_promotion_once_the_old_master_takes_no_writes
     site.set("m", **BOOTED)
     assert "is a replica" in why_not()
     site.set("a", **DETACHED, read_only=False)
-    assert find_manual_promotion(site["m"], site.topology) is None  # b still follows m
+    assert site.successor() is None  # b still follows m
     assert f"follow-promotion -i {key('m')} -d {key('a')}" in " ".join(site.finding().reasons)
     assert why_not() == ""
     assert mentions(why_not(old="b"), "b:3306", "not the recorded")
@@ -143,8 +142,7 @@ def test_trial_writes_on_a_detached_replica_of_a_standby_are_not_a_promotion(rep
     site = Site(replicas, read_only=True)
     site.set("a", "m:1-5 a:1", **DETACHED, read_only=False)
     site.kill("b")
-    assert find_manual_promotion(site["m"], site.topology) is None
-    assert tree_origin(site.topology, site["a"]) is not Origin.FAILOVER
+    assert site.successor() is None
 
 
 def test_the_replica_of_a_restored_member_reveals_its_promotion():

@@ -8,7 +8,7 @@ import pytest
 from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import check_write_gate
 from services.cluster_record.members import SETTLED_SECONDS
-from services.cluster_record.outside_promotions import find_manual_promotion, why_cannot_follow_promotion
+from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.cluster_record.record import ClusterKind
 from services.cluster_record.write_gate import Condition, WriteReason
 from services.model.cluster import ClusterIdentity
@@ -362,9 +362,9 @@ def test_a_manual_promotion_keeps_the_old_master_read_only_and_blocks_a_failover
     site.kill("a")
     assert site.failed_conditions() == {Condition.EXCLUSIVITY}
     site.set("a")
-    assert find_manual_promotion(site["m"], site.topology) is None
+    assert site.successor() is None
     site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
-    assert find_manual_promotion(site["m"], site.topology) == key("a")
+    assert site.successor() == key("a")
 
 
 def test_a_manually_promoted_server_still_blocks_after_restarting_read_only():
@@ -411,7 +411,7 @@ def test_a_split_off_replica_stops_blocking_a_failover_after_a_minute():
     site.wait(SETTLED_SECONDS)
     site.kill("m")
     assert site.failover().successor == key("b")
-    assert find_manual_promotion(site["m"], site.topology) is None
+    assert site.successor() is None
 
 
 @pytest.mark.parametrize("receiver", [ThreadState.RUNNING, ThreadState.STOPPED])
@@ -459,7 +459,7 @@ def test_a_new_primary_does_not_depose_the_old_one():
     site.kill("m")
     site.set("a", **DETACHED, read_only=False, group_state="ONLINE")
     site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
-    assert find_manual_promotion(site["m"], site.topology) is None
+    assert site.successor() is None
 
 
 def test_a_member_that_is_first_seen_outside_its_group_is_not_made_writable():
@@ -568,7 +568,7 @@ def test_a_stopped_writable_replica_replaces_a_reachable_master_only_with_all_it
     site.set("m", "m:1-9")
     site.set("m", **BOOTED)
     site.set("a", f"{received} a:1", receiver_state=ThreadState.STOPPED, read_only=False)
-    assert (find_manual_promotion(site["m"], site.topology) == key("a")) is is_followed
+    assert (site.successor() == key("a")) is is_followed
 
 
 def test_a_replica_with_the_masters_former_server_id_is_merely_behind():

@@ -9,6 +9,7 @@ from services.cluster_record.write_gate import WriteReason
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.keys import NO_KEY
+from services.monitoring.external_changes import successor_of
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.planning.eligibility import PromotionPolicy
@@ -96,6 +97,11 @@ class Site:
             objection.condition
             for objection in check_write_gate(reason, self[name], self.topology).objections
         }
+
+    def successor(self, name="m"):
+        """Return the key of the server that has replaced this master from outside, or None."""
+        new = successor_of(self[name], self.topology)
+        return new and new.key
 
     def finding(self, name="m"):
         return next(
