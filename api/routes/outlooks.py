@@ -1,4 +1,4 @@
-"""Routes that predict the outcome of a failover and explain past recoveries.
+"""Routes that predict the outcome of a failover, show the cluster record and explain past recoveries.
 
 They change nothing and do not query any MySQL server.
 """
@@ -9,6 +9,8 @@ import asyncio
 
 from starlette.responses import Response
 
+from api.wire.cluster_records import RecordedCluster, record_to_wire
+from services.views.cluster_records import view_record
 from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Parameter
@@ -68,6 +70,13 @@ def _parse_dead_keys(call: Call, texts: str) -> list[InstanceKey]:
             raise BadRequestError(f"dead: {text} is not a known instance")
         keys.append(key)
     return keys
+
+
+@route(reads, "v2/clusters/:hint/record", reply=Bare(RecordedCluster))
+async def record(call: ToCall, hint: str) -> Response:
+    """Show a cluster's record: its master, the state of each member, and what differs from it now."""
+    names = (await call.api.overviews.of(call.node)).names
+    return json_reply(record_to_wire(view_record(call.cluster(hint), call.topology), names))
 
 
 @route(reads, "v2/recoveries/:uid", reply=Bare(RecoveryExplanation))

@@ -44,6 +44,12 @@ interface ServerState {
   Moving: { ExecutedGtidSet: string; BinlogCoordinates: string; UptimeSeconds: number | null; LastSeen: string };
 }
 
+interface RecordedCluster {
+  MasterKey: InstanceKey; MasterName: string; Writes: 'writable' | 'read-only' | 'never';
+  Members: { InstanceKey: InstanceKey; Name: string; State: string; Summary: string }[];
+  Differences: { InstanceKey: InstanceKey; Message: string }[];
+}
+
 interface Target { InstanceKey: InstanceKey; Act: 'move' | 'take over' | 'no'; Reason: string }
 
 interface Happening { Id?: number; At: string; Kind: string; Type?: string; ClusterName: string; ClusterAlias?: string; InstanceKey: InstanceKey; Sentence: string }

@@ -86,6 +86,7 @@ def draw(browser: Browser, path: str, clusters: Sequence[State], servers: Sequen
     replies: Mapping[str, object] = {
         "v2/overview": {"Standing": standing, "Clusters": clusters},
         f"v2/clusters/{path.rpartition('/')[2]}/tree": {"Cluster": clusters[0], "Servers": servers},
+        f"v2/clusters/{clusters[0]['ClusterAlias']}/record": {"MasterKey": NO_KEY},
         "v2/session": {
             "User": "",
             "MayChange": True,

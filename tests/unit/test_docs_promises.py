@@ -1,4 +1,4 @@
-"""Each guarantee in docs/promises.md is tested on real servers in every default run."""
+"""Each promise in tests/promises.md is tested on real servers in every default run."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from tests.support.nodes.releases import RELEASES
 from tests.support.paths import ROOT
 from tests.unit.cited_tests import cited_tests, missing_tests, read_page
 
-PAGE = read_page("promises")
 TESTS = (ROOT / "tests" / "promises.md").read_text(encoding="utf-8")
 GATES = ("Write gate", "Delete gate")
 BACKENDS = (
@@ -28,10 +27,11 @@ BACKENDS = (
 
 
 def test_each_guarantee_gate_and_backend_cites_at_least_one_test() -> None:
-    rows = re.findall(r"^\| ([A-Z]|\d+) \| ", PAGE, re.MULTILINE)
+    promises = re.findall(r"^\* \*\*([A-Z])\*\* \S", TESTS, re.MULTILINE)
+    setups = re.findall(r"^\| (\d+) \| ", read_page("deployment"), re.MULTILINE)
     cited = cited_tests(TESTS)
-    assert list(cited) == [*rows, *GATES, *BACKENDS, "Released stores"]
-    assert len(rows) > 20
+    assert list(cited) == [*promises, *setups, *GATES, *BACKENDS, "Released stores"]
+    assert len(promises) > 20 and setups
     assert all(cited.values())
 
 

@@ -1,4 +1,4 @@
-"""Formats rehearsals and past recoveries as short lines, with the most important information first."""
+"""Formats rehearsals, cluster records and past recoveries as short lines, the most important first."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import Any
 
-__all__ = ["clusters", "explanation", "rehearsal", "replay"]
+__all__ = ["cluster_record", "clusters", "explanation", "rehearsal", "replay"]
 
 _BLOCKER_HEADINGS = {
     "prevents": "Recovery is blocked by:",
@@ -91,6 +91,30 @@ def lost_replica_lines(replicas: list[Any], which: str = "that would be lost") -
 def steps(planned: list[Any]) -> Iterator[str]:
     for step in planned:
         yield f"{step['Stage']:>3}. {_address(step['InstanceKey'])}: {step['Description']}"
+
+
+def cluster_record(response: Any) -> Iterator[str]:
+    if not response["MasterKey"]["Port"]:
+        yield f"{_cluster_label(response)}: nothing is recorded yet, because its master has not been polled"
+        return
+    writes = "never seen writable" if response["Writes"] == "never" else f"last seen {response['Writes']}"
+    kind = "" if response["Kind"] == "asynchronous" else f" ({response['Kind']})"
+    yield f"{_cluster_label(response)}{kind}"
+    yield f"Master: {_address(response['MasterKey'])}, {writes}"
+    yield f"  had:      {response['GtidSet'] or 'no GTIDs'}"
+    yield f"  required: {response['RequiredGtids'] or 'no GTIDs'}"
+    yield "Other members:" if response["Members"] else "It has no other members."
+    for member in response["Members"]:
+        extra = f"; extra transactions {member['ExtraGtids']}" if member["ExtraGtids"] else ""
+        yield f"  {_address(member['InstanceKey'])} {member['Summary']}{extra}"
+    yield "Differences from the record:" if response["Differences"] else "Nothing differs from the record."
+    yield from (f"  - {difference['Message']}" for difference in response["Differences"])
+    if response["Objections"]:
+        yield "The write gate objects to making the master writable:"
+    for objection in response["Objections"]:
+        yield f"  - {objection['Message']}"
+        if objection["Fix"]:
+            yield f"    {objection['Fix']}"
 
 
 def explanation(response: Any) -> Iterator[str]:

@@ -28,7 +28,7 @@ _TESTED_ELSEWHERE = {  # in test_routes_recovery_live, test_change_routes and re
     "end-maintenance", "register-hostname-unresolve", "deregister-hostname-unresolve",
     "operations", "operation", "cancel-operation", "master-pos-wait", "force-master-failover",
     "submit-masters-to-kv-stores", "proxysql-test", "proxysql-servers",
-    "rehearse", "outlook", "explain", "replay", "disable-recoveries", "enable-recoveries",
+    "cluster-record", "rehearse", "outlook", "explain", "replay", "disable-recoveries", "enable-recoveries",
     # in test_orchestrator_binary
     *(command.names[0] for command in COMPOSED), "recover-lite", "end-deposal", "follow-promotion",
     "regroup-replicas",

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from services.version import VERSION
-from tests.support.changes.dba_actions import commit, is_writable, rows_of
+from tests.support.changes.dba_actions import commit, is_writable, rows_of, run_command
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.node import orchestray
 from tests.support.nodes.releases import RELEASES, check_out
@@ -36,6 +36,12 @@ def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, releas
         second.kill()
         cluster.start_node(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none")
         assert rows <= rows_of(cluster.master())
+        older_recovery = next(
+            entry for entry in reversed(cluster.node.api("audit-recovery")) if entry["IsSuccessful"]
+        )
+        explained = run_command(cluster, "explain", "--uid", older_recovery["UID"]).stdout
+        assert f"{second.key} was promoted" in explained
+        assert ("Decision: promote" in explained) == (release != RELEASES[0]), "the first one recorded none"
         first.start()
         first.execute("SET GLOBAL read_only = 0")
         cluster.until(lambda: not is_writable(first))

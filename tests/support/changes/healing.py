@@ -278,6 +278,9 @@ class SelfHealingCluster:
     def rehearsal(self, master):
         return self.node.try_api(f"v2/clusters/{master.key}/rehearsal", 5) or {}
 
+    def record(self, server):
+        return self.node.try_api(f"v2/clusters/{server.key}/record", 5) or {}
+
     def survival(self, master):
         return {
             scenario["Lost"]: scenario["Outcome"] for scenario in self.rehearsal(master).get("Survival", [])

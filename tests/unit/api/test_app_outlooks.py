@@ -1,7 +1,8 @@
-"""Tests failover rehearsals and recovery explanations, in the API and as client output."""
+"""Tests failover rehearsals, cluster records and recovery explanations, in the API and as client output."""
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from typing import Any
 
@@ -9,6 +10,7 @@ import httpx
 import jsonschema
 import pytest
 
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site
 from api.cli import explain
 from api.cli.client import outlook_printers
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
@@ -45,10 +47,8 @@ async def get_validated(http: httpx.AsyncClient, path: str) -> Any:
     reply = await http.get(f"/api/{path}")
     assert reply.status_code == 200, reply.text
     document = (await http.get("/api/openapi.json")).json()
-    template = f"/api/{path}"
-    if path != "v2/clusters":
-        is_rehearsal = path.endswith("rehearsal")
-        template = "/api/v2/clusters/{hint}/rehearsal" if is_rehearsal else "/api/v2/recoveries/{uid}"
+    template = re.sub(r"(?<=clusters/)[^/]+", "{hint}", f"/api/{path}")
+    template = re.sub(r"(?<=recoveries/).+", "{uid}", template)
     schema = document["paths"][template]["get"]["responses"]["200"]["content"]["application/json"]["schema"]
     jsonschema.validate(reply.json(), {**schema, "components": document["components"]})
     return reply.json()
@@ -118,6 +118,30 @@ async def test_an_unknown_cluster_is_an_error(http: httpx.AsyncClient) -> None:
     reply = await http.get("/api/v2/clusters/nothing/rehearsal")
     assert reply.status_code == 500
     assert "Unable to determine cluster name by hint: nothing" in reply.json()["Message"]
+
+
+async def test_the_record_shows_the_members_and_what_a_manual_promotion_changed(
+    http: httpx.AsyncClient, node: MemoryNode
+) -> None:
+    site = Site()
+    site.kill("m")
+    site.set("a", "m:1-5 a:1", read_only=False, **DETACHED)
+    site.set("m", **BOOTED)
+    node.set_instances(site.topology.instances.values())
+
+    found = await get_validated(http, f"v2/clusters/{site['m'].key}/record")
+
+    lines = list(outlook_printers.cluster_record(found))
+    assert f"Master: {site['m'].key}, last seen writable" in lines
+    assert f"  {site['a'].key} has own writes" in lines
+    assert f"  {site['b'].key} following" in lines
+    assert f"  - {site['a'].key} is writable, but was last recorded as read-only" in lines
+    assert any("-c follow-promotion" in line for line in lines)
+
+
+async def test_a_cluster_without_a_record_says_so(http: httpx.AsyncClient, recoverable: MemoryNode) -> None:
+    (line,) = outlook_printers.cluster_record(await get_validated(http, "v2/clusters/orders/record"))
+    assert "nothing is recorded yet" in line
 
 
 def test_rehearse_without_a_cluster_prints_the_usage(capsys: pytest.CaptureFixture[str]) -> None:

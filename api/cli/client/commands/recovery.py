@@ -165,6 +165,12 @@ RECOVERY = (
         "Show what would happen if the master of a cluster died now, step by step",
     ),
     query(
+        "cluster-record",
+        "v2/clusters/{hint}/record",
+        outlook_printers.cluster_record,
+        "Show the recorded master of a cluster, the state of each member, and what differs from the record",
+    ),
+    query(
         "explain",
         "v2/recoveries/{uid}",
         outlook_printers.explanation,

@@ -8,6 +8,7 @@ import { byName, idOf } from '../../tree/layout.js';
 import { many } from '../../words.js';
 import { Heir } from '../overview/row.js';
 import { Acts, Group } from './parts.js';
+import { Record } from './record.js';
 
 const SHOWN = 8;
 const WORST = ['down', 'warn', 'run', 'left'];
@@ -38,5 +39,6 @@ export function AboutCluster({ tree: { cluster, servers }, plans, choose, center
       ['Automatic recovery', whether(cluster, isOn), isOn && !cluster.RecoveriesOff && !cluster.HeldBackBy ? '' : 'warn'],
       centers.size > 0 && ['Data centers', html`<span class="centers">${[...centers].map(([name, size]) => html`<button key=${name} class="pick" aria-pressed=${String(center === name)} title="Dim the others" onClick=${() => setCenter(center === name ? '' : name)}>${name} <b>${size}</b></button>`)}</span>`]]} />
     ${actions.length > 0 && html`<div class="actions"><${Acts} plans=${plans} actions=${actions} /></div>`}
+    <${Record} cluster=${cluster} />
     <p class="keys">Drag a server onto another to move it, or press <kbd>m</kbd>. Onto its master to make it the master.</p>`;
 }

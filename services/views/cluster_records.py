@@ -1,0 +1,48 @@
+"""Shows a cluster's record beside its servers' last polls."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from services.cluster_record.differences import Difference, find_differences
+from services.cluster_record.lost_data import records_of
+from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterRecord, Member, MemberState, Place, Role
+from services.cluster_record.updates import stray_members
+from services.cluster_record.write_gate import Objection, WriteReason, write_gate
+from services.model.topology.tree import Cluster, Topology
+
+__all__ = ["RecordView", "summarize_member", "view_record"]
+
+
+@dataclass(frozen=True, slots=True)
+class RecordView:
+    cluster: Cluster
+    record: ClusterRecord = NO_CLUSTER_RECORD
+    differences: tuple[Difference, ...] = ()
+    objections: tuple[Objection, ...] = ()
+
+
+def view_record(cluster: Cluster, topology: Topology) -> RecordView:
+    root, inside = topology.instances.get(cluster.master_key), topology.instances_of(cluster)
+    servers = {server.key: server for server in (*inside, *stray_members(cluster, topology))}
+    # A recorded master that has become a replica still has the record that matters.
+    records = [record for record in records_of(root, inside) if record.master in servers] if root else []
+    if root is None or not records:
+        return RecordView(cluster)
+    record = records[-1]
+    is_closed = root.is_last_check_valid and root.read_only
+    objections = write_gate(WriteReason.REQUEST, root, root, servers.values()).objections if is_closed else ()
+    return RecordView(cluster, record, tuple(find_differences(record, servers)), objections)
+
+
+def summarize_member(member: Member) -> str:
+    """Return, for example, ``following`` or ``former master, detached``."""
+    place, state = member.baseline.place, member.state
+    is_outside = place is not Place.IN_TREE or member.role is Role.MASTER
+    words = (
+        "former master" * (member.role is Role.MASTER),
+        state.value * (state is not MemberState.FOLLOWING or not is_outside),
+        {Place.IN_TREE: "", Place.UNKNOWN: "place unknown"}.get(place, place.value),
+        "writable" * member.baseline.is_writable,
+    )
+    return ", ".join(filter(None, words))

@@ -1,0 +1,133 @@
+"""Runs each procedure in docs/procedures.md as it is written, on a cluster with a durability policy."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from tests.support.changes.dba_actions import (
+    back_up_servers,
+    commit,
+    detach,
+    is_writable,
+    restore,
+    rows_of,
+    run_command,
+)
+from tests.support.changes.healing import self_healing_cluster
+from tests.trials.walks.procedures import PROMOTE, RESEED, RESTORE, SPLIT, ManualAction, lines_of
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def cluster(server_binary):
+    with self_healing_cluster(server_binary, 2) as cluster:
+        back_up_servers(cluster, cluster.servers[:1])
+        cluster.start_node(InstancePollSeconds=1).wait_settled()
+        cluster.await_record(*cluster.servers)
+        yield cluster
+
+
+def follow_procedure(cluster, name):
+    first, second, _ = cluster.servers
+    for line in lines_of(name, [server.key for server in cluster.servers]):
+        if line is ManualAction.STOP_MASTER:
+            cluster.synchronise()
+            first.kill()
+        elif line is ManualAction.RESTORE_MASTER:
+            first.stop()
+            restore(first, keeps_uuid=False)
+            first.start()
+            detach(first)
+        elif line is ManualAction.RESEED_REPLICA:
+            reseed(second, first)
+        elif line is ManualAction.AWAIT_REBUILDS:
+            cluster.until(lambda: all(entry["State"] != "running" for entry in cluster.operations()), 120)
+        else:
+            run_command(cluster, *line.split())
+
+
+def reseed(server, master):
+    """Give the server a current copy of the master's files, taken while the master is paused."""
+    server.stop()
+    shutil.rmtree(server.data_directory)
+    master.pause()
+    shutil.copytree(master.data_directory, server.data_directory)
+    master.resume()
+    (server.data_directory / "auto.cnf").unlink(missing_ok=True)
+    server.start()
+    if server.flavour.name == "mariadb":
+        server.execute("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+
+
+def assert_matches_record(cluster, master, replicas):
+    def matches():
+        record = cluster.record(master)
+        following = {m["InstanceKey"]["Port"] for m in record.get("Members", ()) if m["Summary"] == "following"}
+        return following == {replica.port for replica in replicas} and not record["Differences"]
+
+    cluster.until(matches)
+    shown = run_command(cluster, "cluster-record", "-i", master.key).stdout
+    assert f"Master: {master.key}, last seen writable" in shown
+
+
+def assert_fails_over(cluster, master, rows):
+    """The procedure must leave nothing behind that holds back the next failover."""
+    rows = rows | commit(master)
+    master.kill()
+    assert rows_of(cluster.master()) == rows
+
+
+def test_a_replica_is_promoted_by_hand(cluster):
+    old, new, other = cluster.servers
+    rows = commit(old)
+
+    follow_procedure(cluster, PROMOTE)
+
+    assert cluster.wait_settled([other]) is new
+    old.start()
+    assert cluster.wait_settled() is new
+    assert_matches_record(cluster, new, [old, other])
+    assert_fails_over(cluster, new, rows)
+
+
+def test_a_cluster_is_restored(cluster):
+    master, *replicas = cluster.servers
+    commit(master)
+    cluster.synchronise()
+    cluster.supervise(*replicas)
+
+    follow_procedure(cluster, RESTORE)
+
+    assert cluster.wait_settled() is master
+    assert [rows_of(server) for server in cluster.servers] == [set()] * 3
+    assert_matches_record(cluster, master, replicas)
+    assert_fails_over(cluster, master, set())
+
+
+def test_a_replica_is_reseeded(cluster):
+    master, *replicas = cluster.servers
+    rows = commit(master)
+
+    follow_procedure(cluster, RESEED)
+
+    assert cluster.wait_settled() is master
+    assert_matches_record(cluster, master, replicas)
+    assert_fails_over(cluster, master, rows)
+
+
+def test_a_replica_is_split_off(cluster):
+    master, separate, other = cluster.servers
+    rows = commit(master)
+    cluster.synchronise()
+
+    follow_procedure(cluster, SPLIT)
+
+    own = commit(separate)
+    cluster.until(lambda: cluster.semi_sync_replicas() == {other})
+    assert_matches_record(cluster, master, [other])
+    master.kill()
+    assert rows_of(cluster.master([other])) == rows
+    assert is_writable(separate) and rows_of(separate) == rows | own
