@@ -233,7 +233,10 @@ class Cluster:
         return {name: self.state(name) for name in self.running()}
 
     def state(self, name: str) -> State:
-        values = self._read(name)
+        try:
+            values = self._read(name)
+        except pymysql.OperationalError:  # fencing kills every client connection, including this one
+            values = self._read(name)
         return State(
             source=self.name_of(values.get("source_host", "")),
             writable=values["read_only"] in (0, "OFF"),
