@@ -21,7 +21,7 @@ async def confirm_failback(
     """Return the successor as just polled if the cluster has failed back to ``deposed``, and None otherwise.
 
     The deposed master may be polled before the successor and its replicas. Fencing it for that reason alone
-    would stop all writes, so their first polls are awaited, unless another server is known to be writable.
+    would stop all writes, so their first replies are awaited, unless another server is known to be writable.
     """
     deadline = time.monotonic() + _FIRST_POLL_SECONDS
     awaited: tuple[InstanceKey, ...] = ()
@@ -35,9 +35,13 @@ async def confirm_failback(
         known = [servers[key] for key in keys if key in servers]
         # A member in another cluster is missing from the view until it is asked for.
         awaited = (
-            *(server.key for server in known if not server.checked_at),
+            *(server.key for server in known if not server.checked_at or _is_stalled(server, successor)),
             *(() if awaited else keys - servers.keys()),
         )
         has_rival = any(server.is_last_check_valid and not server.read_only for server in known)
         if has_rival or not awaited or time.monotonic() > deadline:
             return None
+
+
+def _is_stalled(server: Instance, successor: InstanceKey) -> bool:
+    return server.key != successor and server.last_check_outcome.is_timeout

@@ -267,26 +267,31 @@ class ClusterIdentities:
             master = find_new_master(topology, cluster, record.master_key) if record is not None else None
             if record is None or master is None or master in self.deposed_keys:
                 continue
-            if await self._may_belong_elsewhere(master, record.id, topology):
+            if await self._may_belong_elsewhere(master, record, topology):
                 continue
             # The topology may predate a promotion, whose record must survive to fence the old master.
             owner = self._find_by_master(master)
             if owner is None or not any(deposed.cluster_id == owner.id for deposed in self._deposed):
                 await self._change_master(record, master)
 
-    async def _may_belong_elsewhere(self, master: InstanceKey, cluster_id: str, topology: Topology) -> bool:
+    async def _may_belong_elsewhere(
+        self, master: InstanceKey, record: ClusterRecord, topology: Topology
+    ) -> bool:
         """Return whether a new master may have been promoted in another cluster that lists it as a member.
 
         A detached replica has a cluster of its own. If that cluster claimed the master that the replica
         follows now, the old master would never be deposed. So the other cluster's first polls are awaited.
         """
         for other_id, membership in list(self._inventory.memberships.records.items()):
-            if other_id == cluster_id or membership.member(master) is None:
+            if other_id == record.id or membership.member(master) is None:
                 continue
             other = topology.cluster_of(membership.master)
             if other is not None and self._inventory.polls.awaiting_first_poll(other, topology, topology.now):
                 return True
             await self._record_manual_promotion(other_id, topology)
+            is_owner = other_id in self._records and self._records[other_id].master_key == master
+            if is_owner and membership.member(record.master_key) is not None:
+                return True
         return False
 
     async def _end_deposals(self, topology: Topology) -> None:

@@ -18,6 +18,7 @@ RECORD = Membership(master=key("a"), members=(Member(key=key("b")),), writes=Wri
 UNPOLLED_SUCCESSOR = Instance(key=key("a"), membership=RECORD)
 DEAD_SUCCESSOR = replace(UNPOLLED_SUCCESSOR, checked_at=1.0, last_check_outcome=CheckOutcome.REFUSED)
 UNPOLLED_REPLICA = Instance(key=key("b"))
+STALLED_REPLICA = replace(UNPOLLED_REPLICA, checked_at=1.0, last_check_outcome=CheckOutcome.SILENT)
 FOLLOWER = healthy_replica("b", checked_at=1.0)
 
 
@@ -34,8 +35,13 @@ class Views:
 
 @pytest.mark.parametrize(
     "before",
-    [(DEAD_SUCCESSOR, UNPOLLED_REPLICA), (UNPOLLED_SUCCESSOR, FOLLOWER), (DEAD_SUCCESSOR,)],
-    ids=["replica unpolled", "successor unpolled", "replica in another cluster"],
+    [
+        (DEAD_SUCCESSOR, UNPOLLED_REPLICA),
+        (UNPOLLED_SUCCESSOR, FOLLOWER),
+        (DEAD_SUCCESSOR,),
+        (DEAD_SUCCESSOR, STALLED_REPLICA),
+    ],
+    ids=["replica unpolled", "successor unpolled", "replica in another cluster", "replica stalled"],
 )
 async def test_a_failback_is_confirmed_whichever_server_is_polled_first(before: tuple[Instance, ...]) -> None:
     views = Views(before, (DEAD_SUCCESSOR, FOLLOWER))

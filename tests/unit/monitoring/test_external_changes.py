@@ -226,11 +226,7 @@ async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinsta
     assert (await node.master(), await node.deposed()) == (NEW, [OLD])
 
 
-@pytest.mark.parametrize("analyses_first", [True, False])
-async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_master_is_polled_last(
-    node: StoreSyncNode, analyses_first: bool
-) -> None:
-    """OTHER was detached earlier and has a cluster of its own, which must not claim the new master."""
+async def load_with_detached_replica(node: StoreSyncNode) -> None:
     members = (
         Member(key=OLD, role=Role.MASTER),
         Member(key=NEW, role=Role.REPLICA),
@@ -244,6 +240,14 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
     node.inventory.memberships.adopt(CLUSTER, record)
     node.inventory.findings(1.0)
 
+
+@pytest.mark.parametrize("analyses_first", [True, False])
+async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_master_is_polled_last(
+    node: StoreSyncNode, analyses_first: bool
+) -> None:
+    """OTHER was detached earlier and has a cluster of its own, which must not claim the new master."""
+    await load_with_detached_replica(node)
+
     await node.observe(master(NEW), replica(OTHER, of=NEW))
     observe(node.inventory, replace(master(OLD), read_only=True), now=2.0)
     for now in (2.0, 3.0):
@@ -251,4 +255,17 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
             node.inventory.findings(now)
         await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
     assert await node.deposed() == [OLD]
+    assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
+
+
+async def test_a_manual_switch_keeps_its_cluster_if_a_detached_replica_follows_too(
+    node: StoreSyncNode,
+) -> None:
+    await load_with_detached_replica(node)
+
+    observe(node.inventory, master(NEW), replica(OLD, of=NEW), replica(OTHER, of=NEW), now=2.0)
+    for now in (2.0, 3.0, 4.0):
+        node.inventory.findings(now)
+        await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
+
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
