@@ -226,17 +226,19 @@ async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinsta
     assert (await node.master(), await node.deposed()) == (NEW, [OLD])
 
 
-async def load_with_detached_replica(node: StoreSyncNode) -> None:
+async def load_with_detached_replica(node: StoreSyncNode, old: InstanceKey, detached: InstanceKey) -> None:
     members = (
-        Member(key=OLD, role=Role.MASTER),
+        Member(key=old, role=Role.MASTER),
         Member(key=NEW, role=Role.REPLICA),
-        Member(key=OTHER, role=Role.REPLICA, is_detached=True),
+        Member(key=detached, role=Role.REPLICA, is_detached=True),
     )
-    await node.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
-    await node.store.clusters.create(ClusterRecord(id="detached", master_key=OTHER))
-    await store_instances(node.store, master(OLD), replica(NEW), replace(master(OTHER), read_only=True))
+    await node.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=old))
+    await node.store.clusters.create(ClusterRecord(id="detached", master_key=detached))
+    await store_instances(
+        node.store, master(old), replica(NEW, of=old), replace(master(detached), read_only=True)
+    )
     await node.store_sync.load()
-    record = Membership(master=OLD, members=members, writes=WriteState.WRITABLE)
+    record = Membership(master=old, members=members, writes=WriteState.WRITABLE)
     node.inventory.memberships.adopt(CLUSTER, record)
     node.inventory.findings(1.0)
 
@@ -246,7 +248,7 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
     node: StoreSyncNode, analyses_first: bool
 ) -> None:
     """OTHER was detached earlier and has a cluster of its own, which must not claim the new master."""
-    await load_with_detached_replica(node)
+    await load_with_detached_replica(node, OLD, OTHER)
 
     await node.observe(master(NEW), replica(OTHER, of=NEW))
     observe(node.inventory, replace(master(OLD), read_only=True), now=2.0)
@@ -258,14 +260,18 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
 
 
+@pytest.mark.parametrize(("old", "detached"), [(OLD, OTHER), (OTHER, OLD)], ids=str)
 async def test_a_manual_switch_keeps_its_cluster_if_a_detached_replica_follows_too(
     node: StoreSyncNode,
+    old: InstanceKey,
+    detached: InstanceKey,
 ) -> None:
-    await load_with_detached_replica(node)
+    await load_with_detached_replica(node, old, detached)
 
-    observe(node.inventory, master(NEW), replica(OLD, of=NEW), replica(OTHER, of=NEW), now=2.0)
+    observe(node.inventory, master(NEW), replica(old, of=NEW), replica(detached, of=NEW), now=2.0)
     for now in (2.0, 3.0, 4.0):
         node.inventory.findings(now)
         await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
 
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
+    assert not any(f"the old master {detached}" in message for message in node.messages)
