@@ -9,12 +9,11 @@ import asyncio
 
 from starlette.responses import Response
 
-from api.wire.cluster_records import RecordedCluster, record_to_wire
-from services.views.cluster_records import view_record
 from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import read_router, route
+from api.wire.cluster_records import RecordedCluster, record_to_wire
 from api.wire.explanations import RecoveryExplanation, explanation_to_wire
 from api.wire.rehearsals import ClusterOutlook, Rehearsal, cluster_outlook_to_wire, rehearsal_to_wire
 from services.changes.journal.explanation import read_explanation
@@ -23,6 +22,7 @@ from services.model.keys import InstanceKey, host_and_port
 from services.recovery.failover.outlook import build_outlook, simulate_master_failure
 from services.recovery.failover.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter
+from services.views.cluster_records import view_record
 from services.views.overview import read_recovery_blockers
 from services.views.recoveries import load_aftermath
 from services.views.rehearsal import with_failed_servers

@@ -19,7 +19,7 @@ class RecordedMember(TypedDict):
     InstanceKey: Key
     Name: str
     Role: str
-    """One of ``master``, ``replica`` and ``group-member``. A former master keeps its role until it rejoins."""
+    """One of ``master``, ``replica`` and ``group-member``. An old master keeps its role until it rejoins."""
     State: str
     """One of ``following``, ``unverified``, ``has own writes``, ``ahead`` and ``diverged``."""
     Place: str

@@ -27,11 +27,15 @@ def find_differences(record: ClusterRecord, servers: Mapping[InstanceKey, Instan
     found = [Difference(master.key, text) for text in _of_master(record, master, servers)]
     for member in record.members:
         if member.key != master.key and member.key in servers and not member.has_left:
-            found += (Difference(member.key, text) for text in _of_member(member, servers[member.key], master))
+            found += (
+                Difference(member.key, text) for text in _of_member(member, servers[member.key], master)
+            )
     return found
 
 
-def _of_master(record: ClusterRecord, master: Instance, servers: Mapping[InstanceKey, Instance]) -> Iterator[str]:
+def _of_master(
+    record: ClusterRecord, master: Instance, servers: Mapping[InstanceKey, Instance]
+) -> Iterator[str]:
     if not master.is_last_check_valid:
         yield f"{master.key} is unreachable"
         return

@@ -109,7 +109,8 @@ def _check_writable_replica(
     return Objection(
         Condition.EXCLUSIVITY,
         f"{replica.key} is writable, and may have been promoted by hand",
-        f"if it was not, run {command_for('set-read-only', replica.key)}; if it was, run {_take_over(replica, master)}",
+        f"if it was not, run {command_for('set-read-only', replica.key)}; "
+        f"if it was, run {_take_over(replica, master)}",
     )
 
 
@@ -178,7 +179,8 @@ def _new_writes_objection(
     author, written = writes
     text = f"{holder.key} has {format_gtids(written)} from {author.key}, which"
     if author.key == holder.key:
-        text = f"{holder.key} {'was detached and ' * (root is not None)}has written {format_gtids(written)}, so it"
+        detached = "was detached and " * (root is not None)
+        text = f"{holder.key} {detached}has written {format_gtids(written)}, so it"
     keep = f"if it was, run {_take_over(author if author.is_last_check_valid else holder, master)}"
     if root is not None:
         keep = _if_promoted(root, master)

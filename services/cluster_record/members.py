@@ -137,7 +137,7 @@ def _is_receiving(server: Instance, poll: MasterPoll) -> bool:
 
 
 def _next_baseline(member: Member, server: Instance, poll: MasterPoll, *, is_in_tree: bool) -> Baseline:
-    """Accept a member's change into its baseline, once a later poll shows that the master is still writable."""
+    """Accept a member's change into its baseline, once a later poll shows the master still writable."""
     old, master = member.baseline, poll.master
     place = Place.IN_TREE if is_in_tree or old.place is Place.UNKNOWN else old.place
     place = Place.UNKNOWN if _was_missed(old, server, poll) else place

@@ -86,7 +86,7 @@ def is_out_of_service(master: Instance) -> bool:
 
 
 def _promoted_source(master: Instance, servers: Servers) -> Instance | None:
-    """Return the writable server from which the master replicates: its only writable co-master, or its root."""
+    """Return the writable server that the master follows: its only writable co-master, or its root."""
     chain = _chain(master, servers)
     top = chain[-1]
     if top.master_key == master.key:  # a co-master may have failed since its last poll
@@ -203,7 +203,7 @@ def _has_left(replica: Instance, master: Instance) -> bool:
 
 
 def _is_reinstated(former: Instance, master: Instance, servers: Servers) -> bool:
-    """Return whether a deposed master heads the cluster again, after a failback or a restore of all servers."""
+    """Return whether a deposed master heads the cluster again, after a failback or a full restore."""
     if not former.is_last_check_valid or former.master_key.is_server_address:
         return False
     is_followed = replicates_from(servers, master, former.key)

@@ -262,12 +262,11 @@ class ClusterIdentities:
             return
         if new.key in self.deposed_keys:
             await self._reinstate_fenced(record, new, old)
-        elif self._may_claim(record, old, new) and not (
-            new.is_replica and await self._is_recovering(cluster_id)
-        ):
-            await self._replace_master(
-                record, old, new
-            )  # orchestray's own promotions keep the channel at first
+            return
+        # orchestray's own promotions keep the channel at first.
+        is_ours = new.is_replica and await self._is_recovering(cluster_id)
+        if not is_ours and self._may_claim(record, old, new):
+            await self._replace_master(record, old, new)
 
     def _may_claim(self, record: StoredCluster, old: Instance, new: Instance) -> bool:
         """Return whether the new master belongs to this cluster, rather than to another one."""

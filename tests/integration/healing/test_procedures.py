@@ -65,7 +65,9 @@ def reseed(server, master):
 def assert_matches_record(cluster, master, replicas):
     def matches():
         record = cluster.record(master)
-        following = {m["InstanceKey"]["Port"] for m in record.get("Members", ()) if m["Summary"] == "following"}
+        following = {
+            m["InstanceKey"]["Port"] for m in record.get("Members", ()) if m["Summary"] == "following"
+        }
         return following == {replica.port for replica in replicas} and not record["Differences"]
 
     cluster.until(matches)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from services.cluster_record.record import ClusterRecord, Member, Role, WriteState
+from services.cluster_record.record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.instance import CheckOutcome, Instance
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
@@ -27,7 +27,8 @@ def _executed(numbers: str) -> dict[str, Any]:
 
 
 def _master(*facts: dict[str, Any], has_left: bool = False) -> Instance:
-    members = Member(key=key("a"), server_uuid="a", has_left=has_left), Member(key=key("m"), role=Role.MASTER)
+    baseline = Baseline(server_uuid="a", place=Place.LEFT if has_left else Place.IN_TREE)
+    members = Member(key=key("a"), baseline=baseline), Member(key=key("m"), role=Role.MASTER)
     record = ClusterRecord(
         master=key("m"), members=members, writes=WriteState.WRITABLE, gtid_set=f"{_UUID}:1-5"
     )

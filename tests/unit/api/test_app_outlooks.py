@@ -10,7 +10,6 @@ import httpx
 import jsonschema
 import pytest
 
-from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site
 from api.cli import explain
 from api.cli.client import outlook_printers
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
@@ -24,6 +23,7 @@ from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from tests.unit.api.memory_node import ALONE, R1, M, MemoryNode, fleet, settings
+from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site
 
 UUID = "00000001-0000-0000-0000-000000000000"
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from services.cluster_record.record import ClusterRecord, Member, Role, WriteState
+from services.cluster_record.record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import DeposedMaster
@@ -226,23 +226,29 @@ async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinsta
     assert (await node.master(), await node.deposed()) == (NEW, [OLD])
 
 
+async def load_with_detached_replica(node: StoreSyncNode, old: InstanceKey, detached: InstanceKey) -> None:
+    members = (
+        Member(key=old, role=Role.MASTER),
+        Member(key=NEW, role=Role.REPLICA),
+        Member(key=detached, role=Role.REPLICA, baseline=Baseline(place=Place.DETACHED)),
+    )
+    await node.store.clusters.create(StoredCluster(id=CLUSTER, master_key=old))
+    await node.store.clusters.create(StoredCluster(id="detached", master_key=detached))
+    await store_instances(
+        node.store, master(old), replica(NEW, of=old), replace(master(detached), read_only=True)
+    )
+    await node.store_sync.load()
+    record = ClusterRecord(master=old, members=members, writes=WriteState.WRITABLE)
+    node.inventory.cluster_records.adopt(CLUSTER, record)
+    node.inventory.findings(1.0)
+
+
 @pytest.mark.parametrize("analyses_first", [True, False])
 async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_master_is_polled_last(
     node: StoreSyncNode, analyses_first: bool
 ) -> None:
     """OTHER was detached earlier and has a cluster of its own, which must not claim the new master."""
-    members = (
-        Member(key=OLD, role=Role.MASTER),
-        Member(key=NEW, role=Role.REPLICA),
-        Member(key=OTHER, role=Role.REPLICA, is_detached=True),
-    )
-    await node.store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
-    await node.store.clusters.create(StoredCluster(id="detached", master_key=OTHER))
-    await store_instances(node.store, master(OLD), replica(NEW), replace(master(OTHER), read_only=True))
-    await node.store_sync.load()
-    record = ClusterRecord(master=OLD, members=members, writes=WriteState.WRITABLE)
-    node.inventory.cluster_records.adopt(CLUSTER, record)
-    node.inventory.findings(1.0)
+    await load_with_detached_replica(node, OLD, OTHER)
 
     await node.observe(master(NEW), replica(OTHER, of=NEW))
     observe(node.inventory, replace(master(OLD), read_only=True), now=2.0)
@@ -252,3 +258,20 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
         await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
     assert await node.deposed() == [OLD]
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
+
+
+@pytest.mark.parametrize(("old", "detached"), [(OLD, OTHER), (OTHER, OLD)], ids=str)
+async def test_a_manual_switch_keeps_its_cluster_if_a_detached_replica_follows_too(
+    node: StoreSyncNode,
+    old: InstanceKey,
+    detached: InstanceKey,
+) -> None:
+    await load_with_detached_replica(node, old, detached)
+
+    observe(node.inventory, master(NEW), replica(old, of=NEW), replica(detached, of=NEW), now=2.0)
+    for now in (2.0, 3.0, 4.0):
+        node.inventory.findings(now)
+        await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
+
+    assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
+    assert not any(f"the old master {detached}" in message for message in node.messages)

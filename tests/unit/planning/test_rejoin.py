@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from services.cluster_record.record import ClusterRecord, Member, Role
+from services.cluster_record.record import ClusterRecord, Member, MemberState, Role
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.rejoin_state import rejoin_advice
@@ -137,7 +137,7 @@ def test_an_old_master_whose_gtid_history_was_reset_is_refused() -> None:
 
 
 def test_an_old_master_with_a_current_copy_of_the_data_rejoins() -> None:
-    record = ClusterRecord(members=(Member(key=key("m"), role=Role.MASTER, was_restored=True),))
+    record = ClusterRecord(members=(Member(key=key("m"), role=Role.MASTER, state=MemberState.UNVERIFIED),))
     old, new = master("m:1-5 a:1-7", server_uuid=UUIDS["x"]), successor(cluster_record=record)
     assert isinstance(rejoin_plan(old, new, successors_replica(), had="m:1-5"), Plan)
     assert "-c rejoin" in rejoin_advice(old, new)
