@@ -1,18 +1,19 @@
-"""The seeds of the walks cover every event, and each replays from its file."""
+"""The seeds of the walks cover every event, each replays from its file, and its events decide its tier."""
 
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from itertools import pairwise
 
 import pytest
 from pydantic import TypeAdapter
 
+from tests.trials.walks.tiers import tier_of
 from tests.trials.walks.generator import walk_of
-from tests.trials.walks.walk import VARIANTS, Kind, Pace, Walk
+from tests.trials.walks.walk import VARIANTS, Kind, Pace, Step, Walk
 
-WALKS = [walk_of(seed) for seed in range(1, 201)]
+WALKS = [walk_of(seed, (3,)) for seed in range(1, 201)]
 
 
 @pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
@@ -36,4 +37,28 @@ def test_200_seeds_cover_every_event(flavour: str) -> None:
 def test_a_walk_replays_from_its_seed_and_from_its_file() -> None:
     adapter = TypeAdapter(Walk)
     for walk in WALKS:
-        assert walk_of(int(walk.name)) == adapter.validate_json(json.dumps(asdict(walk))) == walk
+        assert walk_of(int(walk.name), (3,)) == adapter.validate_json(json.dumps(asdict(walk))) == walk
+
+
+CRASH = Step(Kind.FAULT, "kill", pace=Pace.HEALED)
+SWITCH = Step(Kind.PROMOTION, "switch", pace=Pace.HEALED)
+
+
+@pytest.mark.parametrize(
+    ("steps", "tier"),
+    [
+        ((replace(CRASH, pace=Pace.AT_ONCE, lasts=2), CRASH, Step(Kind.PROCEDURE, "restore a cluster")), 1),
+        ((CRASH, SWITCH, CRASH), 2),
+        ((replace(CRASH, lasts=1), SWITCH), 3),
+        ((replace(CRASH, pace=Pace.SOON), SWITCH), 3),
+        ((replace(SWITCH, pace=Pace.AT_ONCE), CRASH), 3),
+        ((replace(SWITCH, variant="after a crash"),), 3),
+    ],
+)
+def test_a_manual_change_is_in_tier_2_only_if_it_overlaps_nothing(steps: tuple[Step, ...], tier: int) -> None:
+    assert tier_of(replace(WALKS[0], steps=steps)) == tier
+
+
+@pytest.mark.parametrize("tier", [1, 2, 3])
+def test_walks_of_each_tier_can_be_drawn(tier: int) -> None:
+    assert {tier_of(walk_of(seed, (tier,))) for seed in range(20)} == {tier}
