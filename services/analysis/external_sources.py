@@ -12,7 +12,7 @@ from services.cluster_record.record import ClusterKind
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
-from services.planning.external_sources import source_names, why_not_movable
+from services.planning.external_sources import source_names, why_filters_would_return, why_not_movable
 
 __all__ = ["external_channel_warning", "filter_advice", "undeclared_source_warning"]
 
@@ -47,7 +47,8 @@ def undeclared_source_warning(facts: Facts, topology: Topology) -> str:
 
 def external_channel_warning(facts: Facts, policy: AnalysisPolicy) -> str:
     master = facts.instance
-    if not facts.is_valid:
+    # A secondary keeps the primary's channel stopped, to take it over. The group moves it, not orchestray.
+    if not facts.is_valid or (master.is_group_member and master.read_only):
         return ""
     if master.is_standby and not master.external_channels:
         return (
@@ -55,7 +56,9 @@ def external_channel_warning(facts: Facts, policy: AnalysisPolicy) -> str:
             f"{source_names(master.cluster_record.external_channels)}: set it up again, or make the cluster "
             f"writable with `orchestray -c promote-standby -i {master.key}`"
         )
-    return "; ".join(filter(None, (*_channel_problems(facts, policy), why_not_movable(master))))
+    unmovable = "" if master.is_group_member else why_not_movable(master)
+    lasting = why_filters_would_return(master, facts.replicas)
+    return "; ".join(filter(None, (*_channel_problems(facts, policy), unmovable, lasting)))
 
 
 def _channel_problems(facts: Facts, policy: AnalysisPolicy) -> Iterator[str]:

@@ -146,6 +146,8 @@ class ChangeState:
     same: dict[tuple[InstanceKey, InstanceKey], asyncio.Task[bool | None]] = field(default_factory=dict)
     """Caches whether two endpoints are the same server."""
     external_accounts: dict[InstanceKey, ReplicationAccount] = field(default_factory=dict)
+    skipped_positions: tuple[tuple[str, str], ...] = ()
+    """`ExternalChannel.skipped`, as it was when the old master's channels had stopped."""
     ahead: ReadAhead = field(default_factory=ReadAhead)
     closed: dict[InstanceKey, str] = field(default_factory=dict)
     """Why applications cannot write to a new master although it is writable, or "" if they can."""

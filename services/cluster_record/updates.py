@@ -159,7 +159,7 @@ def _entry_for(master: Instance, role: Role) -> Member:
 
 
 def _settings_of(channels: Sequence[ExternalChannel]) -> tuple[ExternalChannel, ...]:
-    return tuple(replace(channel, error="") for channel in channels)
+    return tuple(replace(channel, error="", skipped=()) for channel in channels)
 
 
 def _with_writer(writers: tuple[tuple[str, int], ...], master: Instance) -> tuple[tuple[str, int], ...]:

@@ -198,6 +198,7 @@ class Instance:
     configured_group: str = ""  # group_replication_group_name, which outlasts the membership
     has_group_quorum: bool = True
     is_galera_node: bool = False
+    is_desynced: bool = False  # a Galera node that has been a donor, or locked, for some seconds
     galera_gtid_domain: int | None = None  # set if wsrep_gtid_mode gives all nodes the same GTIDs
 
     lacking_privileges: str = ""

@@ -13,13 +13,17 @@ from services.model.transactions import TransactionSet
 from services.mysql.binlog_events import TooLargeError, TransactionCopier, encode_gtids
 from services.mysql.binlog_gtids import binlog_start_gtids
 from services.mysql.connection import Connection
+from services.mysql.errors import StatementError
+from services.mysql.literals import quoted_text
 
-__all__ = ["DumpError", "DumpRequest", "DumpResult", "dump_transactions", "prepare_dump"]
+__all__ = ["DumpError", "DumpRequest", "DumpResult", "dump_transactions", "prepare_dump", "why_cannot_serve"]
 
 _STATEMENT_SECONDS = 10.0
 _COM_BINLOG_DUMP, _COM_BINLOG_DUMP_GTID = 0x12, 0x1E
 _NON_BLOCK, _ANNOTATE_ROWS = 1, 2
 _FIRST_POSITION = 4
+_CANNOT_SERVE = 1236
+_MARIADB_SETUP = "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4"
 _SERVER_ID = 0
 """No replica can have server ID 0, so the dump never makes the server disconnect a replica."""
 
@@ -65,7 +69,7 @@ async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> Du
     starts = await binlog_start_gtids(connection, mariadb=True)
     _check_not_purged(starts[0][1] & wanted)
     file, before = [(name, start) for name, start in starts if not start & wanted][-1]
-    setup = "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4"
+    setup = _MARIADB_SETUP
     # Given the GTID that precedes the first wanted transaction, the server can skip ahead within the file.
     (source, intervals), *others = wanted.intervals().items()
     previous = f"{source.domain}-{source.server}-{intervals[0][0] - 1}"
@@ -81,6 +85,29 @@ async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> Du
 def _check_not_purged(purged: TransactionSet) -> None:
     if purged:
         raise DumpError(f"the server's binary logs no longer contain {purged}")
+
+
+async def why_cannot_serve(source: Connection, applied: str, *, mariadb: bool) -> str:
+    """Return why the server would refuse a replica with these GTIDs, or "". Raises MySQLError.
+
+    The account needs only REPLICATION SLAVE. The connection cannot be used afterwards.
+    """
+    if not mariadb:
+        ((row,),) = await source.query("SELECT @@global.gtid_purged AS purged", timeout=_STATEMENT_SECONDS)
+        purged = GtidSet.parse(row["purged"]) - GtidSet.parse(applied)
+        return f"it has purged {purged.single_line()}" if purged else ""
+    setup = f"{_MARIADB_SETUP}, @slave_connect_state = {quoted_text(applied)}"
+    await source.query(setup, timeout=_STATEMENT_SECONDS)
+    payload = struct.pack("<IHI", _FIRST_POSITION, _NON_BLOCK, _SERVER_ID)
+    try:
+        await source.stream(_COM_BINLOG_DUMP, payload, lambda _first: False, timeout=_STATEMENT_SECONDS)
+    except StatementError as error:
+        if error.errno != _CANNOT_SERVE:
+            raise
+        return error.text
+    finally:
+        source.abort()
+    return ""
 
 
 async def dump_transactions(

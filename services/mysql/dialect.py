@@ -125,6 +125,36 @@ class Dialect:
         )
 
     @property
+    def group_backlog(self) -> str:
+        """Return the query for the transactions that a member of Group Replication has received."""
+        return (
+            "SELECT RECEIVED_TRANSACTION_SET AS received "
+            "FROM performance_schema.replication_connection_status WHERE CHANNEL_NAME = 'group_replication_applier'"
+        )
+
+    @property
+    def server_filters(self) -> str:
+        """Return the query for a new unnamed channel's filters, or "" if all channels share their filters."""
+        if self.mariadb:
+            return r"SHOW GLOBAL VARIABLES LIKE 'replicate\_%'"
+        return _MYSQL_FILTERS.format("") if self.since >= (8,) else ""
+
+    @property
+    def startup_filters(self) -> str:
+        """Return the query for those of ``server_filters`` that come from the option file."""
+        if self.mariadb:
+            return (
+                "SELECT VARIABLE_NAME AS Variable_name, GLOBAL_VALUE AS Value FROM information_schema."
+                r"SYSTEM_VARIABLES WHERE VARIABLE_NAME LIKE 'REPLICATE\_%' AND GLOBAL_VALUE_ORIGIN <> 'SQL'"
+            )
+        return _MYSQL_FILTERS.format("WHERE CONFIGURED_BY = 'STARTUP_OPTIONS'") if self.since >= (8,) else ""
+
+    @property
+    def external_positions(self) -> str:
+        """Return the query for MariaDB's positions. In this order, a logged commit never looks skipped."""
+        return "SELECT @@global.gtid_slave_pos AS applied, @@global.gtid_binlog_pos AS logged" * self.mariadb
+
+    @property
     def channel_details(self) -> str:
         """Return the query for each channel's TLS 1.3 ciphersuites and whether it has a stored account.
 
@@ -310,6 +340,11 @@ class Dialect:
         )
 
 
+_MYSQL_FILTERS = (
+    "SELECT FILTER_NAME AS Variable_name, FILTER_RULE AS Value FROM performance_schema."
+    "replication_applier_global_filters {} UNION ALL SELECT FILTER_NAME, FILTER_RULE FROM performance_schema."
+    "replication_applier_filters WHERE CHANNEL_NAME = '' AND CONFIGURED_BY = 'STARTUP_OPTIONS_FOR_CHANNEL'"
+)
 _MEMBER_ROLES_SINCE = (8, 0, 2)
 _ASSIGN_GTIDS_SINCE = (8, 0, 23)
 _PROCESSLIST_TABLE = (8, 0, 23)  # added in 8.0.22; reading it does not block other sessions

@@ -1,23 +1,26 @@
-"""Reads external channels from a server's replica status, and builds their filter statements. No I/O."""
+"""Reads external channels from a server's replica status and variables. Performs no I/O."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from services.model.addresses import endpoint_matches
 from services.model.external_channel import ExternalChannel
 from services.model.keys import InstanceKey
+from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
+from services.mysql.channel_columns import unknown_settings, unsupported_settings
 from services.mysql.channel_options import parse_channel_options
 from services.mysql.channels_from_rows import channel_from_row
-from services.mysql.column_values import text
+from services.mysql.column_values import flag, named_values, text
 from services.mysql.connection import Row
 from services.mysql.dialect import Dialect, modern_columns
-from services.mysql.literals import quoted_text
+from services.mysql.literals import is_quotable
+from services.mysql.poll_queries import Topic
+from services.mysql.replication_filters import filters_of, server_filters
 
-__all__ = ["are_external", "external_channel", "filter_statements", "filters_of", "in_other_domains"]
+__all__ = ["are_external", "external_channel", "in_other_domains", "skipped_positions", "with_skipped"]
 
-_FILTERS = re.compile(r"Replicate_\w+_(DB|Table)")
 _ID_LISTS = re.compile(r"Replicate_(\w+_Ids)")
 _ACCOUNT = re.compile(r"'[^'\\]*'@'[^'\\]*'")
 
@@ -30,11 +33,11 @@ def are_external(rows: Sequence[Row], patterns: Sequence[str]) -> bool:
     return bool(patterns and rows) and all(endpoint_matches(patterns, source) for source in sources)
 
 
-def external_channel(status: Row, configurations: Sequence[Row], variables: Row) -> ExternalChannel:
-    """Describe a channel. ``configurations`` are the rows of `Dialect.channel_tables` for all channels."""
-    row = modern_columns(status)
+def external_channel(status: Row, answers: Mapping[Topic, list[Row]], dialect: Dialect) -> ExternalChannel:
+    """Describe the channel of one status row, given all results of the poll."""
+    row, variables = modern_columns(status), answers[Topic.VARIABLES][0]
     channel = channel_from_row(row)
-    for more in configurations:
+    for more in (*answers.get(Topic.CONNECTION_SETTINGS, ()), *answers.get(Topic.APPLIER_SETTINGS, ())):
         row |= modern_columns(more) if more["CHANNEL_NAME"] == channel.name else {}
     origins = {part.partition(":")[0].strip() for part in channel.retrieved_gtid_set.split(",")}
     origins.add(str(channel.master_server_id) if "Using_Gtid" in row else channel.master_uuid)
@@ -50,12 +53,26 @@ def external_channel(status: Row, configurations: Sequence[Row], variables: Row)
     if not channel.using_oracle_gtid and not channel.using_mariadb_gtid:
         option = "MASTER_USE_GTID = slave_pos" if "Using_Gtid" in row else "SOURCE_AUTO_POSITION = 1"
         obstacle = f"it does not use GTID; set {option} on it"
+    options, unsupported = dict(_options(row)), unsupported_settings(row)
+    if row.get("PRIVILEGE_CHECKS_USER") and "PRIVILEGE_CHECKS_USER" not in options:
+        unsupported += ("PRIVILEGE_CHECKS_USER",)
+    plugins = named_values(answers.get(Topic.PLUGINS, ()))
     return ExternalChannel(
         name=channel.name,
         source=channel.master_key,
         user=channel.user,
-        options=tuple(sorted(_options(row))),
+        options=tuple(sorted(options.items())),
         filters=filters_of(row),
+        server_filters=server_filters(
+            dialect.with_channel_name(channel.name) if is_quotable(channel.name) else dialect,
+            filters_of(row),
+            answers.get(Topic.SERVER_FILTERS, ()),
+            answers.get(Topic.STARTUP_FILTERS, ()),
+        ),
+        acknowledges=any(flag(plugins.get(names.replica_enabled)) for names in (NEW_NAMES, OLD_NAMES)),
+        skipped=skipped_positions(answers.get(Topic.EXTERNAL_POSITIONS, ())),
+        unsupported=unsupported,
+        unknown=unknown_settings(row),
         receives=row["Replica_IO_Running"] != "No" or bool(channel.last_io_errno),
         applies=row["Replica_SQL_Running"] != "No" or bool(channel.last_sql_errno),
         origins=tuple(sorted(origins - {"", "0"})),
@@ -73,6 +90,31 @@ def in_other_domains(gtids: str, known: str) -> tuple[str, ...]:
     return tuple(gtid for gtid in gtids.split(",") if gtid and gtid.partition("-")[0] not in domains)
 
 
+def skipped_positions(rows: Sequence[Row]) -> tuple[tuple[str, str], ...]:
+    """Return `ExternalChannel.skipped`, given the result of `Dialect.external_positions`."""
+    logged, applied = (_by_domain(text(rows[0][name]) if rows else "") for name in ("logged", "applied"))
+    pairs = ((logged[domain], gtid) for domain, gtid in applied.items() if domain in logged)
+    return tuple(sorted(pair for pair in pairs if _sequence(pair[0]) < _sequence(pair[1])))
+
+
+def with_skipped(position: str, skipped: Iterable[tuple[str, str]]) -> tuple[str, ...]:
+    """Return the GTIDs to which a MariaDB position may advance, because it lacks only skipped ones."""
+    own, advanced = _by_domain(position), dict[str, str]()
+    for logged, applied in sorted(skipped, key=lambda pair: _sequence(pair[1])):
+        domain = logged.partition("-")[0]
+        if domain in own and _sequence(logged) <= _sequence(own[domain]) < _sequence(applied):
+            advanced[domain] = applied
+    return tuple(advanced.values())
+
+
+def _by_domain(position: str) -> dict[str, str]:
+    return {gtid.partition("-")[0]: gtid for gtid in position.split(",") if gtid}
+
+
+def _sequence(gtid: str) -> int:
+    return int(gtid.rpartition("-")[2])
+
+
 def _options(row: Row) -> Iterator[tuple[str, str]]:
     yield from parse_channel_options({name: text(value) for name, value in row.items()}).items()
     yield "DELAY", str(int(row.get("SQL_Delay") or 0))
@@ -81,41 +123,3 @@ def _options(row: Row) -> Iterator[tuple[str, str]]:
     for name, value in row.items():
         if value and (match := _ID_LISTS.fullmatch(name)):
             yield match[1].upper(), f"({','.join(re.findall('[0-9]+', text(value)))})"
-
-
-def filters_of(row: Row) -> tuple[tuple[str, str], ...]:
-    rules = ((name, _rules(text(value))) for name, value in row.items() if value and _FILTERS.fullmatch(name))
-    return tuple(sorted((name, ",".join(sorted(values))) for name, values in rules))
-
-
-def _rules(value: str) -> list[str]:
-    return re.findall(r"\([^)]*\)|[^,]+", value)
-
-
-def filter_statements(dialect: Dialect, filters: Mapping[str, str]) -> list[str]:
-    """Return the statements that set these filters on the dialect's channel. An empty value removes one."""
-    if not filters:
-        return []
-    name = quoted_text(dialect.channel or "")
-    if dialect.mariadb:
-        changes = (f"SET GLOBAL {column} = {quoted_text(value)}" for column, value in filters.items())
-        select = "SET SESSION default_master_connection = "
-        return [select + name, *changes, f"{select}''"]
-    lists = (
-        f"{column} = ({', '.join(_literal(column, rule) for rule in _rules(value))})"
-        for column, value in filters.items()
-    )
-    scope = f" FOR CHANNEL {name}" if dialect.since >= (8,) else ""
-    return [f"CHANGE REPLICATION FILTER {', '.join(lists)}{scope}"]
-
-
-def _literal(column: str, rule: str) -> str:
-    if "Wild" in column:
-        return quoted_text(rule)
-    if "Rewrite" in column:
-        return f"({', '.join(map(_identifier, rule[1:-1].split(',')))})"
-    return ".".join(map(_identifier, rule.split(".", 1) if column.endswith("Table") else [rule]))
-
-
-def _identifier(name: str) -> str:
-    return "`" + name.replace("`", "``") + "`"

@@ -23,6 +23,7 @@ from services.mysql.channels_from_rows import (
 )
 from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
+from services.mysql.dialect import dialect_for
 from services.mysql.external_channels import are_external, external_channel
 from services.mysql.instance_from_rows import (
     apply_galera,
@@ -232,8 +233,7 @@ def _apply_results(
 def _apply_channels(instance: Instance, answers: Answers, policy: DiscoveryPolicy) -> Instance:
     channels = answers[Topic.CHANNELS]
     if are_external(channels, policy.external_sources):
-        settings = [*answers.get(Topic.CONNECTION_SETTINGS, ()), *answers.get(Topic.APPLIER_SETTINGS, ())]
-        external = tuple(external_channel(row, settings, answers[Topic.VARIABLES][0]) for row in channels)
+        external = tuple(external_channel(row, answers, dialect_for(instance.version)) for row in channels)
         return with_fields(apply_replica_status(instance, []), {"external_channels": external})
     if instance.external_channels:
         instance = with_fields(instance, {"external_channels": ()})

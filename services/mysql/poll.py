@@ -19,6 +19,7 @@ from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError
 from services.mysql.external_channels import are_external
+from services.mysql.group_backlog import GroupBacklog
 from services.mysql.instance_from_answers import DiscoveryPolicy, apply_binlog_status, instance_from_poll
 from services.mysql.instance_from_rows import (
     apply_master_settings,
@@ -82,6 +83,7 @@ class PolledServer:
         self._last_full_poll_at = float("-inf")
         self._worker_errors = WorkerErrors()
         self._heartbeat = SemiSyncHeartbeat(counts_commits=policy.watches_acknowledgements)
+        self._backlog = GroupBacklog()
         self._readers: list[str] = []
         self._readers_changed = True
         """Whether the replica counts just changed. A new replica's dump thread may show up a poll later."""
@@ -143,13 +145,18 @@ class PolledServer:
                 instance, {"ip_address": address, "is_polled_over_tls": self.connection.uses_tls}
             )
         self._last = self._answers.copy(), instance
-        return instance
+        if not instance.is_group_member:
+            return instance
+        galera = named_values(self._answers.get(Topic.GALERA_STATUS, ()))
+        return self._backlog.apply(instance, began, self._answers.get(Topic.GROUP_BACKLOG, ()), galera)
 
     async def _update_special_topics(self, timeout: float) -> None:
-        """Add the queries that only Galera nodes and masters with an external source need."""
+        """Add the queries that only group members and masters with an external source need."""
         needed: list[PollQuery] = []
         if self._last is None and is_galera(named_values(self._answers.get(Topic.STATUS, []))):
             needed += GALERA_QUERIES
+        if any(row["host"] for row in self._answers.get(Topic.GROUP, ())):
+            needed.append(PollQuery(Topic.GROUP_BACKLOG, self.dialect.group_backlog))
         if are_external(self._answers[Topic.CHANNELS], self._policy.external_sources):
             needed += external_channel_queries(self.dialect)
         if new := [query for query in needed if not self._queries_for(query.topic)]:

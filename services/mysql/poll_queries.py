@@ -80,6 +80,10 @@ class Topic(str, Enum):
     GALERA_STATUS = "Galera status"
     CONNECTION_SETTINGS = "connection settings"
     APPLIER_SETTINGS = "applier settings"
+    SERVER_FILTERS = "server filters"
+    STARTUP_FILTERS = "startup filters"
+    EXTERNAL_POSITIONS = "external positions"
+    GROUP_BACKLOG = "group backlog"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -167,20 +171,27 @@ GALERA_QUERIES = (
     PollQuery(
         Topic.GALERA_STATUS,
         "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid', 'wsrep_cluster_status', "
-        "'wsrep_local_state', 'wsrep_local_index', 'wsrep_incoming_addresses')",
+        "'wsrep_local_state', 'wsrep_local_index', 'wsrep_incoming_addresses', 'wsrep_last_committed', "
+        "'wsrep_local_recv_queue')",
     ),
 )
 
 
 def external_channel_queries(dialect: Dialect) -> list[PollQuery]:
     """Return the queries for the channel settings that the replica status omits."""
-    if not dialect.channel_tables:
-        return []
-    (connections, appliers), (stored,) = dialect.channel_tables
-    return [
-        PollQuery(Topic.CONNECTION_SETTINGS, connections, is_quiet=True, fallback=stored),
-        PollQuery(Topic.APPLIER_SETTINGS, appliers, is_quiet=True),
+    queries = [
+        PollQuery(Topic.SERVER_FILTERS, dialect.server_filters, is_quiet=True),
+        # On MariaDB it needs an on-disk temporary table.
+        PollQuery(Topic.STARTUP_FILTERS, dialect.startup_filters, is_quiet=True, is_rare=dialect.mariadb),
+        PollQuery(Topic.EXTERNAL_POSITIONS, dialect.external_positions),
     ]
+    if dialect.channel_tables:
+        (connections, appliers), (stored,) = dialect.channel_tables
+        queries += [
+            PollQuery(Topic.CONNECTION_SETTINGS, connections, is_quiet=True, fallback=stored),
+            PollQuery(Topic.APPLIER_SETTINGS, appliers, is_quiet=True),
+        ]
+    return [query for query in queries if query.statement]
 
 
 def semi_sync_query(shown: Mapping[str, str]) -> PollQuery:

@@ -21,6 +21,7 @@ __all__ = [
     "promotion_rule_rank",
     "replicates_by_gtid",
     "restrict_to_co_master",
+    "why_too_far_behind",
 ]
 
 _RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
@@ -152,11 +153,17 @@ def _lag_at_failure(failed: Instance, replica: Instance) -> int:
     return int((replica.replication_lag_seconds or 0) - outage_seconds)
 
 
+def why_too_far_behind(candidate: Instance, policy: PromotionPolicy) -> str:
+    lag, max_lag = candidate.replication_lag_seconds or 0, policy.takeover_lag_seconds
+    return f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({max_lag} s)" * (
+        lag > max_lag
+    )
+
+
 def _takeover_bans(
     master: Instance, replica: Instance, policy: PromotionPolicy, errant: str
 ) -> Iterator[str]:
     """Yield the problems that block a planned takeover, but that a failover has to tolerate."""
-    lag, max_lag = replica.replication_lag_seconds, policy.takeover_lag_seconds
     if master.is_replica and master.master_key != replica.key:
         yield f"{master.key} replicates from {master.master_key}: only its co-master can take over"
     if replica.is_downtimed:
@@ -166,10 +173,10 @@ def _takeover_bans(
     elif not replica.replication_running:
         why = replica.last_io_error or replica.last_sql_error or "start its replication first"
         yield f"does not replicate: {why}"
-    elif lag is None:
+    elif replica.replication_lag_seconds is None:
         yield "reports no replication lag"
-    elif lag > max_lag:
-        yield f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({max_lag} s)"
+    elif behind := why_too_far_behind(replica, policy):
+        yield behind
     if closed := why_closed(replica):
         yield closed
     if not replica.read_only:

@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
-from services.model.external_channel import ExternalChannel
+from services.model.external_channel import ExternalChannel, ServerFilters
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions
 
-__all__ = ["attach_external_steps", "detach_external_steps", "source_names", "why_not_movable"]
+__all__ = [
+    "attach_external_steps",
+    "detach_external_steps",
+    "move_warnings",
+    "source_names",
+    "why_filters_would_return",
+    "why_not_movable",
+]
+
+_PLAIN_REMOVAL = ExternalOptions()
 
 
 def source_names(channels: Sequence[ExternalChannel]) -> str:
@@ -19,10 +29,53 @@ def source_names(channels: Sequence[ExternalChannel]) -> str:
 
 
 def why_not_movable(master: Instance) -> str:
+    """Return why another server cannot have the same channels. A graceful takeover refuses that."""
     return "; ".join(
-        f"the channel of {master.key} to {channel.source} cannot move to another server: {channel.obstacle}"
+        f"the channel of {master.key} to {channel.source} cannot move to another server"
+        + (
+            f": {channel.obstacle}"
+            if channel.obstacle
+            else f" with {', '.join(channel.unsupported)}: remove that from it, or set it again there"
+        )
         for channel in master.external_channels
-        if channel.obstacle
+        if channel.obstacle or channel.unsupported
+    )
+
+
+def move_warnings(master: Instance) -> Iterator[str]:
+    """Yield what a change of master leaves behind of the channels."""
+    yield from filter(None, [why_not_movable(master)])
+    for channel in master.external_channels:
+        if channel.unknown:
+            yield (
+                f"the channel to {channel.source} has settings that orchestray does not know or copy: "
+                f"{', '.join(channel.unknown)}"
+            )
+
+
+def why_filters_would_return(server: Instance, cluster: Iterable[Instance]) -> str:
+    """Return why a server with an external channel would skip the cluster's own writes as its replica."""
+    for channel in _with_own_filters(server, cluster):
+        if (filters := channel.server_filters).is_lasting:
+            rules = "; ".join(map("=".join, filters.rules))
+            return (
+                f"as a replica, {server.key} would skip the cluster's own writes, because its filter {rules} "
+                f"is not limited to its channel to {channel.source}: remove it from the option file, or name "
+                f"the channel there, and run: {filters.removal}"
+            )
+    return ""
+
+
+def _with_own_filters(server: Instance, cluster: Iterable[Instance]) -> tuple[ExternalChannel, ...]:
+    """Return the server's channels, without the server-wide filters that all the replicas have too."""
+    others = [peer.replication_filters.split("; ") for peer in cluster if peer.is_replica]
+
+    def is_shared(filters: ServerFilters) -> bool:
+        return bool(others) and all("=".join(rule) in theirs for rule in filters.rules for theirs in others)
+
+    return tuple(
+        replace(channel, server_filters=ServerFilters()) if is_shared(channel.server_filters) else channel
+        for channel in server.external_channels
     )
 
 
@@ -42,18 +95,26 @@ def attach_external_steps(successor: InstanceKey, master: Instance) -> list[Step
 
 
 def detach_external_steps(
-    server: Instance, *, master: InstanceKey = NO_KEY, moves: bool = False, is_forced: bool = False
+    server: Instance,
+    cluster: Iterable[Instance],
+    *,
+    master: InstanceKey = NO_KEY,
+    options: ExternalOptions = _PLAIN_REMOVAL,
 ) -> list[Step]:
     """Plan to remove a server's external channels. Give ``master`` if it has replaced the server."""
-    names, is_master = source_names(server.external_channels), master == NO_KEY
+    channels = _with_own_filters(server, cluster)
+    names, is_master = source_names(channels), master == NO_KEY
+    what = f"remove its channel to the external source {names}"
+    if any(channel.server_filters.rules for channel in channels):
+        what += ", and its server-wide filters, which must not stay in its option file"
     step = Step(
         number=0,
         stage=0,
         kind=StepKind.DETACH_EXTERNAL,
         instance=server.key,
         source=master,
-        options=ExternalOptions(channels=server.external_channels, moves=moves, is_forced=is_forced),
-        what=f"remove its channel to the external source {names}",
+        options=replace(options, channels=channels),
+        what=what,
         undo=f"replicate from {names} again" if is_master else "",
     )
     return [step] if server.external_channels else []

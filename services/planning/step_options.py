@@ -311,7 +311,10 @@ class ExternalOptions(StepOptions):
     channels: tuple[ExternalChannel, ...] = ()
     moves: bool = False
     """Another server will resume the channels."""
+    needs_account: bool = False
+    """Fail unless the passwords are known, without which that server could not start the channels."""
     is_forced: bool = False
+    """Remove the channels even if that loses part of a relay log."""
 
     def encode(self) -> str:
         return msgspec.json.encode(self).decode()

@@ -4,7 +4,8 @@
   back when it raises. No statement runs outside a transaction. On MySQL the function may be called again
   after a conflict, so it must have no side effects except through its connection.
 - Writes are serialized across all processes that share the store. A read sees the data that was committed
-  when it began. Reads and writes never block each other.
+  when it began. Reads and writes never block each other, except on NDB, where reading a TEXT column locks
+  its row.
 - Every call returns within its time limit. If a write is interrupted during its commit, the outcome is
   unknown (StoreTimeoutError).
 """

@@ -42,11 +42,12 @@ LOST = frozenset({0, 1053, 1317, 1927, 2006, 2013, 2014, 2055, 3169, 4031})
 READ_ONLY = frozenset({1290, 1792, 1836, 3100})
 """The server rejects writes. Error 3100 comes from a Group Replication member that is not online."""
 
-NOT_READY = frozenset({1047, 3032, 3797})
+NOT_READY = frozenset({1047, 3032, 3781, 3782, 3783, 3797})
 """The server is not an active cluster member: it has no quorum (Galera, 1047), was expelled and is in offline
-mode (Group Replication, 3032), or is a new primary that has not caught up yet (3797)."""
+mode (Group Replication, 3032), or is a new primary that has not caught up yet (3781 to 3783, 3797)."""
 
 LOCK_WAIT = 1205
+"""NDB also reports this at COMMIT, and when a data node is merely slow. It has then rolled back too."""
 
 DONE_ALREADY = frozenset({1050, 1060, 1061, 1091})
 """DDL errors which mean that the table, column or index already exists or was already dropped."""

@@ -56,8 +56,8 @@ CONFLICT_ATTEMPTS = 10
 _PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 0.02, 0.2
 _NOT_READY_SECONDS = 0.1
 _MARGIN_SECONDS = 0.5
-"""After a lock wait timeout, retry only if another full wait plus this margin fits in the time limit."""
-_ROLLED_BACK = CONFLICTS | READ_ONLY
+"""After a lock wait timeout, retry only if another such wait plus this margin fits in the time limit."""
+_ROLLED_BACK = CONFLICTS | READ_ONLY | {LOCK_WAIT}
 """Errors which guarantee that nothing was written, even when COMMIT returns them."""
 
 
@@ -72,6 +72,8 @@ class FailedAttempt:
     number: int
     is_new: bool
     committing: bool
+    seconds: float = LOCK_WAIT_SECONDS
+    """How long it took. NDB has a lock wait timeout of its own, 1.2 s by default."""
 
     def ends_session(self, backend: MySQLBackend) -> bool:
         """Return whether the next attempt needs a new session, which a proxy may route to another server."""
@@ -90,7 +92,7 @@ class FailedAttempt:
         if self.number in NOT_READY:
             return _NOT_READY_SECONDS * attempt
         should_retry = (
-            (self.number == LOCK_WAIT and left_seconds > LOCK_WAIT_SECONDS + _MARGIN_SECONDS)
+            (self.number == LOCK_WAIT and left_seconds > self.seconds + _MARGIN_SECONDS)
             or (self.number in READ_ONLY and backend.rejects_read_only)
             or (self.number in LOST and not self.is_new)
         )
@@ -187,10 +189,16 @@ class Pool:
     def _transact(self, work: Callable[[Connection], T], call: Call) -> T:
         for attempt in itertools.count(1):
             pooled, is_new = self._thread_session(call)
+            began = time.monotonic()
             try:
                 return pooled.transact(self._begin, work, call.limit)
             except DBAPIError as error:
-                failed = FailedAttempt(error_number(error.orig), is_new=is_new, committing=pooled.committing)
+                failed = FailedAttempt(
+                    error_number(error.orig),
+                    is_new=is_new,
+                    committing=pooled.committing,
+                    seconds=time.monotonic() - began,
+                )
                 if failed.ends_session(self._backend) or error.connection_invalidated:
                     self._drop(pooled)
                 pause_seconds = failed.pause_seconds(self._backend, attempt, call.limit.left_seconds)

@@ -11,7 +11,6 @@ from services.store.mysql_errors import (
     CONFLICTS,
     LOCK_WAIT,
     LOST,
-    NOT_READY,
     READ_ONLY,
     error_number,
     from_mysql,
@@ -65,7 +64,13 @@ def test_a_lock_wait_timeout_is_retried_only_if_enough_time_is_left() -> None:
     assert attempts(LOCK_WAIT, left=1.0) == 1
 
 
-@pytest.mark.parametrize("number", sorted(NOT_READY))
+def test_the_shorter_lock_wait_of_ndb_is_retried_even_at_commit() -> None:
+    failed = FailedAttempt(LOCK_WAIT, is_new=False, committing=True, seconds=1.2)
+    assert failed.pause_seconds(DIRECT, 1, left_seconds=1.8) is not None
+    assert failed.pause_seconds(DIRECT, 2, left_seconds=1.0) is None
+
+
+@pytest.mark.parametrize("number", [1047, 3032, 3781, 3782, 3783, 3797])
 def test_a_member_without_a_majority_causes_a_reconnect_and_a_retry(number: int) -> None:
     assert attempts(number) == ATTEMPTS
     assert FailedAttempt(number, is_new=True, committing=False).ends_session(DIRECT)

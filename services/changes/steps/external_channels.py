@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -12,10 +13,17 @@ from services.changes.step_errors import NoProgressError, StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.appliers import stop_both_threads
 from services.changes.steps.by_position import wait_relay_log_executed
-from services.changes.steps.channel_settings import change_channel, start_statements
+from services.changes.steps.channel_settings import change_channel, read_channel, start_statements
 from services.changes.steps.draining import wait_executed
+from services.changes.steps.external_positions import adopt_positions, read_skipped
+from services.changes.steps.external_sources import (
+    external_account,
+    external_status,
+    unknown_password,
+    why_not_resumable,
+)
 from services.changes.steps.pointing import wait_receiving
-from services.changes.steps.promotion import forget_source
+from services.changes.steps.promotion import forget_source, set_semi_sync_replica
 from services.changes.steps.relay_logs import (
     channel_of,
     executed_on,
@@ -27,14 +35,15 @@ from services.changes.steps.relay_logs import (
     retrieved_by,
     start_would_discard,
 )
-from services.changes.steps.replication_account import ReplicationAccount, read_account
+from services.changes.steps.replication_account import ReplicationAccount
 from services.changes.steps.source_names import configured_source
 from services.model.external_channel import ExternalChannel
 from services.model.transactions import TransactionSet
+from services.mysql.channel_options import CHANNEL_OPTIONS, parse_channel_options
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.external_channels import filter_statements, filters_of, in_other_domains
 from services.mysql.literals import quoted_text
+from services.mysql.replication_filters import clear_server_filters, filter_statements, filters_of
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -43,45 +52,9 @@ from services.planning.step_options import NO_OPTIONS, ExternalOptions
 __all__ = [
     "catch_up_advice",
     "check_can_move",
-    "external_account",
-    "external_status",
     "is_held_back",
     "unapplied_part",
 ]
-
-
-async def external_status(session: FencedSession, channel: ExternalChannel) -> Row | None:
-    """Return the channel's status, or None if it does not exist or now has another source."""
-    with session.on_channel(channel.name):
-        status = await channel_of(session)
-    return status if status is not None and configured_source(status) == channel.source else None
-
-
-async def external_account(
-    env: Environment, session: FencedSession, channel: ExternalChannel
-) -> ReplicationAccount | None:
-    """Find the password of the channel's user: on the channel, in the configuration, or in the cluster's."""
-    if channel.source not in env.state.external_accounts:
-        found = []
-        if await external_status(session, channel) is not None:
-            with session.on_channel(channel.name):
-                found.append(await read_account(session))
-        configured = env.login.attempts_for(channel.source)[0]
-        found.append(ReplicationAccount(configured.user, configured.password))
-        with suppress(StatementError):
-            found.append(await env.replication_account(session))
-        for account in found:
-            if account is not None and account.user == channel.user:
-                login = ReplicationAccount(account.user, account.password)
-                env.state.external_accounts.setdefault(channel.source, login)
-    return env.state.external_accounts.get(channel.source)
-
-
-def _unknown_password(channel: ExternalChannel) -> str:
-    return (
-        f"the password of {channel.user} on {channel.source} is unknown: add it to "
-        "MySQLTopologyCredentialsByHost"
-    )
 
 
 async def check_can_move(step: Step, env: Environment) -> None:
@@ -91,17 +64,28 @@ async def check_can_move(step: Step, env: Environment) -> None:
     """
     options, session = step.options_as(ExternalOptions), await env.sessions.on(step.instance)
     for channel in options.channels:
-        if await external_account(env, session, channel) is None and options.moves:
-            raise StepFailedError(step, _unknown_password(channel))
+        if await external_account(env, session, channel) is None and options.needs_account:
+            raise StepFailedError(step, unknown_password(channel))
         if options.is_forced:
             continue
         status = await external_status(session, channel)
-        if status is None or (options.moves and status["Replica_IO_Running"] == "Yes"):
+        if status is None or not is_held_back(status):
             continue
-        if is_held_back(status) and await _has_only_copy(step, env, session, channel, status):
-            why = f"its relay log from {channel.source} is not applied"
-            why += f", and {step.source} has not received it" if step.source.is_server_address else ""
-            raise StepFailedError(step, f"{why}: {catch_up_advice(session, channel, status)}")
+        if not await _has_only_copy(step, env, session, channel, status):
+            continue
+        why = f"its relay log from {channel.source} is not applied"
+        if _is_fetched_again(options, channel, status):
+            if not (unavailable := await why_not_resumable(env, session, channel)):
+                continue
+            why += f", and {unavailable}"
+        elif step.source.is_server_address:
+            why += f", and {step.source} has not received it"
+        raise StepFailedError(step, f"{why}: {catch_up_advice(session, channel, status)}")
+
+
+def _is_fetched_again(options: ExternalOptions, channel: ExternalChannel, status: Row) -> bool:
+    """Return whether a successor will ask the source for what this server has not applied."""
+    return options.moves and not channel.obstacle and status["Replica_IO_Running"] == "Yes"
 
 
 async def _has_only_copy(
@@ -167,31 +151,46 @@ async def _attach(
 ) -> None:
     dialect, is_new = session.dialect, await external_status(session, channel) is None
     if is_new:
-        await _add_unlogged_gtids(step, session, channel)
+        skipped = (*channel.skipped, *env.state.skipped_positions)
+        if skipped or channel.unlogged_gtids:
+            await adopt_positions(step, session, channel.unlogged_gtids, skipped)
         endpoint = {"HOST": quoted_text(channel.source.hostname), "PORT": f"{channel.source.port:d}"}
         login = (account or ReplicationAccount(channel.user, "")).options
         await change_channel(step, session, {**endpoint, **dict(channel.options), **dialect.by_gtid, **login})
     await _set_filters(step, session, dict(channel.filters))
+    # It has acknowledged its old master's commits, but must not stand in for the source's own replicas.
+    await set_semi_sync_replica(step, session, on=channel.acknowledges, may_lack_plugin=True)
+    await _compare_with_original(step, env, session, channel)
     if is_new and account is None:
         raise StepFailedError(
-            step, f"{_unknown_password(channel)}, set it on the channel, and start the channel"
+            step, f"{unknown_password(channel)}, set it on the channel, and start the channel"
         )
     if channel.error and await start_would_discard(session):
         return  # a rollback must keep a relay log that the source may be unable to send again
-    if start := start_statements(session, receiver=channel.receives, applier=channel.applies):
+    applies = channel.applies and "UNTIL" not in channel.unsupported  # it would pass the DBA's stop
+    if start := start_statements(session, receiver=channel.receives, applier=applies):
         await session.act(*start, step=str(step.number))
     if channel.receives and not channel.error:
         await wait_receiving(replace(step, source=channel.source), env, session)
 
 
-async def _add_unlogged_gtids(step: Step, session: FencedSession, channel: ExternalChannel) -> None:
-    """Adopt the positions that no replica has learned. The source would otherwise resend those domains."""
-    if not channel.unlogged_gtids:
-        return
-    (row,) = await session.read("SELECT @@global.gtid_current_pos AS own")
-    if missing := in_other_domains(",".join(channel.unlogged_gtids), row["own"]):
-        position = quoted_text(",".join(filter(None, (row["own"], *missing))))
-        await session.act(f"SET GLOBAL gtid_slave_pos = {position}", step=str(step.number))
+async def _compare_with_original(
+    step: Step, env: Environment, session: FencedSession, channel: ExternalChannel
+) -> None:
+    """Read the stopped channel back. Other filters would change the data, so it must not start with them."""
+    created = await read_channel(session)
+    if (filters := filters_of(created.status or {})) != channel.filters:
+        raise StepFailedError(step, f"it was left stopped, with the filters {filters}, not {channel.filters}")
+    shown = {
+        name
+        for name, option in CHANNEL_OPTIONS.items()
+        if not created.settings.keys().isdisjoint(option.columns)
+    }
+    options = parse_channel_options(created.settings)
+    if other := [name for name, value in channel.options if name in shown and options.get(name) != value]:
+        await env.journal.note(
+            f"{step.instance}: its channel to {channel.source} has other values of {', '.join(other)}"
+        )
 
 
 async def _set_filters(step: Step, session: FencedSession, wanted: dict[str, str]) -> None:
@@ -206,7 +205,7 @@ async def detach_external(step: Step, env: Environment) -> None:
     """Remove the channels, after applying their relay logs. For a former master, ``step.source`` is set."""
     session, number = await env.sessions.on(step.instance), str(step.number)
     await check_can_move(step, env)
-    names = []
+    present = []
     for channel in step.options_as(ExternalOptions).channels:
         if (status := await external_status(session, channel)) is None:
             continue
@@ -214,25 +213,40 @@ async def detach_external(step: Step, env: Environment) -> None:
             await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
             is_master = not step.source.is_server_address
             if is_master or await _has_only_copy(step, env, session, channel, status):
-                await _apply_relay_log(
-                    step, env, session, was_connected=status["Replica_IO_Running"] == "Yes"
-                )
-        names.append(channel.name)
-    for name in names:  # only now, because stopping one channel may kill the appliers of all
-        with session.on_channel(name):
-            await stop_both_threads(step, env, session)
-            await _set_filters(step, session, {})  # they would outlive the channel, and filter the next one
-            await session.act(session.dialect.reset_replica_all, step=number, timeout=env.timing.stop)
+                await _apply_relay_log(step, env, session, channel, status)
+        present.append(channel)
+    await _remove(step, env, session, present)
     if step.source.is_server_address:
         await _await_master(step, env, session)
 
 
-async def _apply_relay_log(
-    step: Step, env: Environment, session: FencedSession, *, was_connected: bool
+async def _remove(
+    step: Step, env: Environment, session: FencedSession, channels: Sequence[ExternalChannel]
 ) -> None:
+    """Remove the channels and their filters, which would outlive them and apply to the next channel."""
+    for channel in channels:  # only now, because stopping one channel may kill the appliers of all
+        with session.on_channel(channel.name):
+            await stop_both_threads(step, env, session)
+    env.state.skipped_positions += await read_skipped(session)
+    for channel in channels:
+        with session.on_channel(channel.name):
+            if channel.obstacle and (status := await channel_of(session)):
+                place = f"{status['Relay_Source_Log_File']}:{status['Exec_Source_Log_Pos']}"
+                await env.journal.note(f"{step.instance}: it has applied {channel.source} up to {place}")
+            await _set_filters(step, session, {})
+            statements = clear_server_filters(session.dialect, channel.server_filters.rules)
+            await session.act(
+                *statements, session.dialect.reset_replica_all, step=str(step.number), timeout=env.timing.stop
+            )
+
+
+async def _apply_relay_log(
+    step: Step, env: Environment, session: FencedSession, channel: ExternalChannel, before: Row
+) -> None:
+    """Apply what the stopped IO thread has received. ``before`` is the status from before it was stopped."""
     options, status = step.options_as(ExternalOptions), await channel_of(session) or {}
-    if options.moves and was_connected and is_held_back(status):
-        return  # the successor fetches the rest again
+    if _is_fetched_again(options, channel, before) and is_held_back(status):
+        return
     reason = ""
     try:
         if is_held_back(status):

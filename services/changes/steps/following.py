@@ -11,7 +11,7 @@ from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import at_position, change_source, read_channel
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
-from services.changes.steps.promotion import forget_source, semi_sync_replica_on
+from services.changes.steps.promotion import forget_source, set_semi_sync_replica
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -88,7 +88,7 @@ async def _create_channel(step: Step, env: Environment, model: InstanceKey) -> N
     env.sessions.set_channel_name(step.instance, template.name)
     session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
-        await semi_sync_replica_on(step, session)
+        await set_semi_sync_replica(step, session)
     options = {**template.options, **await _start_options(step, env, session), **template.account.options}
     if options.get("SSL") != "1" and "PUBLIC_KEY_PATH" not in options:
         options["GET_PUBLIC_KEY"] = "1"  # the new source may not have cached the account's password yet

@@ -24,7 +24,7 @@ from services.changes.steps.channel_settings import (
 )
 from services.changes.steps.moving_by_position import reconnect_source
 from services.changes.steps.pointing import point_and_start, wait_receiving
-from services.changes.steps.promotion import semi_sync_replica_on
+from services.changes.steps.promotion import set_semi_sync_replica
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -54,7 +54,7 @@ __all__ = ["check_source_caught_up", "move", "wait_until_source_has"]
 async def move(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     if step.semi_sync_replica:
-        await semi_sync_replica_on(step, session)
+        await set_semi_sync_replica(step, session)
     known = await read_channel(session)
     channel = known.status
     if channel is None:

@@ -48,8 +48,8 @@ __all__ = [
     "fence_and_read",
     "forget_source",
     "read_closed_warning",
-    "semi_sync_replica_on",
     "semi_sync_source",
+    "set_semi_sync_replica",
 ]
 
 
@@ -288,18 +288,23 @@ async def repoint(step: Step, env: Environment) -> None:
     reading = env.state.ahead.channels.pop(step.instance, None)
     known = None if reading is None else await reading
     if step.semi_sync_replica and not (known is not None and known.is_semi_sync_enabled):
-        await semi_sync_replica_on(step, session)
+        await set_semi_sync_replica(step, session)
     await point_and_start(step, env, session, known)
     await wait_receiving(step, env, session)
 
 
-async def semi_sync_replica_on(step: Step, session: FencedSession) -> None:
-    try:
-        await session.act(f"SET GLOBAL {NEW_NAMES.replica_enabled} = 1", step=str(step.number))
-    except StatementError as error:
-        if error.errno != _UNKNOWN_VARIABLE:
-            raise
-        await session.act(f"SET GLOBAL {OLD_NAMES.replica_enabled} = 1", step=str(step.number))
+async def set_semi_sync_replica(
+    step: Step, session: FencedSession, *, on: bool = True, may_lack_plugin: bool = False
+) -> None:
+    """Enable or disable replica-side semi-sync, under whichever name the server's plugin uses."""
+    for names in (NEW_NAMES, OLD_NAMES):
+        try:
+            await session.act(f"SET GLOBAL {names.replica_enabled} = {on:d}", step=str(step.number))
+        except StatementError as error:
+            if error.errno != _UNKNOWN_VARIABLE or (names is OLD_NAMES and not may_lack_plugin):
+                raise
+        else:
+            return
 
 
 @implements(StepKind.VERIFY)

@@ -15,6 +15,7 @@ from services.model.abilities import Ability
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
+from services.model.versions import Version
 from services.mysql.catalog import SCHEMA_QUERIES, user_schemas
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import LostError, MySQLError, StatementError, secret_statement
@@ -33,7 +34,12 @@ _PROGRESS_SECONDS = 2.0
 _PROGRESS = "SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total FROM performance_schema.clone_progress"
 _STATUS = "SELECT STATE AS state FROM performance_schema.clone_status WHERE BEGIN_TIME >= "
 _DONORS = "SHOW GLOBAL VARIABLES LIKE 'clone_valid_donor_list'"
-_PLUGINS = "SELECT PLUGIN_NAME AS name FROM information_schema.PLUGINS WHERE PLUGIN_STATUS = 'ACTIVE'"
+_PLUGINS = (
+    "SELECT PLUGIN_NAME AS name, PLUGIN_LIBRARY AS library FROM information_schema.PLUGINS "
+    "WHERE PLUGIN_STATUS = 'ACTIVE'"
+)
+_LOADS_LIBRARIES_SINCE = (8, 0, 23)
+"""From this version on, CLONE accepts a donor's plugin whose library the server could load."""
 _MUST_MATCH = (
     "SELECT @@version_compile_os, @@version_compile_machine, @@innodb_page_size, @@innodb_data_file_path, "
     "@@global.character_set_server, @@global.collation_server"
@@ -58,19 +64,22 @@ async def check_rebuild(step: Step, env: Environment) -> None:
         await _check_empty(step, env)
     if options.by_hook:
         return
-    plugins, settings, problems = {}, {}, []
+    plugins, settings, versions, problems = {}, {}, [], []
     for key, ability in ((step.instance, Ability.CLONE), (step.source, Ability.DONATE)):
         active, (settings[key],), grants, (row,) = await _query(
             env, key, _PLUGINS, _MUST_MATCH, SHOW_GRANTS, "SELECT @@version AS version"
         )
-        plugins[key] = {plugin["name"] for plugin in active}
+        plugins[key] = {plugin["name"]: plugin["library"] for plugin in active}
+        versions.append(Version.parse(row["version"]).numbers)
         if "clone" not in plugins[key]:
             problems.append(
                 f"{key} lacks the clone plugin: add plugin-load-add = mysql_clone.so to its option file"
             )
         if missing := missing_privileges(row["version"], grants, [ability]):
             problems.append(f"on {key}, orchestray's account lacks {missing}")
-    if lacking := plugins[step.source] - plugins[step.instance] - {"clone"}:
+    loads_libraries = min(versions) >= _LOADS_LIBRARIES_SINCE
+    needed = {name for name, library in plugins[step.source].items() if not (library and loads_libraries)}
+    if lacking := needed - plugins[step.instance].keys() - {"clone"}:
         problems.append(
             f"CLONE needs the donor's plugins on {step.instance} too: load {', '.join(sorted(lacking))}"
         )

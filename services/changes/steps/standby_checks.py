@@ -12,11 +12,10 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.external_channels import (
     catch_up_advice,
-    external_account,
-    external_status,
     is_held_back,
     unapplied_part,
 )
+from services.changes.steps.external_sources import connect_to_source, external_account, external_status
 from services.changes.steps.relay_logs import executed_on, parse_set, read_position, retrieved_by
 from services.model.external_channel import ExternalChannel
 from services.model.gtid_text import format_gtids
@@ -32,6 +31,13 @@ from services.planning.step_options import ExternalOptions
 __all__ = ["compare_with_sources"]
 
 _WATCH_SECONDS = 1.0
+_GROUP_SIGNS = (
+    "SHOW GLOBAL STATUS LIKE 'wsrep_cluster_size'; SHOW GLOBAL VARIABLES LIKE 'group_replication_group_name'"
+)
+_OTHER_PRIMARIES = (
+    "SELECT COUNT(*) AS primaries FROM performance_schema.replication_group_members "
+    "WHERE MEMBER_ROLE = 'PRIMARY' AND MEMBER_ID <> @@global.server_uuid"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +49,8 @@ class _Reading:
     may_be_up: bool = False
     is_replicating: bool | None = False
     """None if the channel's account may not see it."""
+    has_peers: bool = False
+    """Whether it may be in a group in which another member takes writes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,10 +102,9 @@ async def _compare(step: Step, env: Environment, channel: ExternalChannel) -> _C
         notes.append(
             f"make sure that {source} is not the replica of a writer: {channel.user} lacks REPLICATION CLIENT"
         )
-    if last.is_replicating:
-        return _Comparison(
-            tuple(notes), f"{source} is a replica, and its source may take writes: stop those first"
-        )
+    if last.is_replicating or last.has_peers:
+        what = "a replica, and its source" if last.is_replicating else "in a group, whose other members"
+        return _Comparison(tuple(notes), f"{source} is {what} may take writes: stop those first")
     if is_active:
         return _Comparison(tuple(notes), f"{source} still takes writes: set it read-only first")
     if status and backlog and is_held_back(status):
@@ -118,20 +125,22 @@ async def _read_source(env: Environment, session: FencedSession, channel: Extern
         return _Reading(
             error=f"the password of {channel.user} is not in MySQLTopologyCredentialsByHost", may_be_up=True
         )
-    login = env.login.with_account(account.user, account.password)
     variable = "gtid_binlog_pos" if session.dialect.mariadb else "gtid_executed"
     try:
-        async with await Connection.open(channel.source, login, timeout=timeout) as connection:
+        async with await connect_to_source(env, channel, account) as connection:
             query = f"SELECT @@global.read_only AS mode, @@global.{variable} AS written"
             query += "" if session.dialect.mariadb else ", @@global.gtid_mode AS gtids"
             ((row,),) = await connection.query(query, timeout=timeout)
             is_replicating = await _is_replicating(connection, timeout)
+            has_peers = await _has_writing_peers(connection, timeout)
     except MySQLError as error:
         return _Reading(error=error.text, may_be_up=bool(error.errno))
     if row.get("gtids", "ON") != "ON":
         return _Reading(error="it does not use GTIDs; compare the log positions yourself", may_be_up=True)
     is_writable = str(row["mode"]) in ("0", "OFF")
-    return _Reading(is_writable, parse_set(session, row["written"]), is_replicating=is_replicating)
+    return _Reading(
+        is_writable, parse_set(session, row["written"]), is_replicating=is_replicating, has_peers=has_peers
+    )
 
 
 async def _is_replicating(connection: Connection, timeout: float) -> bool | None:
@@ -143,3 +152,17 @@ async def _is_replicating(connection: Connection, timeout: float) -> bool | None
             (rows,) = await connection.query(statement, timeout=timeout)
             return any(row["Replica_IO_Running"] != "No" for row in map(modern_columns, rows))
     return None
+
+
+async def _has_writing_peers(connection: Connection, timeout: float) -> bool:
+    """Return False only outside a group, or for the only primary, whose own ``read_only`` settles it."""
+    sizes, names = await connection.query(_GROUP_SIGNS, timeout=timeout)
+    if any(int(row["Value"]) > 1 for row in sizes):
+        return True
+    if not any(row["Value"] for row in names):
+        return False
+    try:
+        ((row,),) = await connection.query(_OTHER_PRIMARIES, timeout=timeout)
+    except StatementError:
+        return True
+    return bool(int(row["primaries"]))

@@ -25,7 +25,14 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import TakeoverOptions
 
-__all__ = ["parse_position", "position_of", "position_query", "predict_takeover", "wait_for_position"]
+__all__ = [
+    "catch_up",
+    "parse_position",
+    "position_of",
+    "position_query",
+    "predict_takeover",
+    "wait_for_position",
+]
 
 _TARGET_LAG, _TOLERABLE_LAG = 0.2, 0.7
 """The target lag, and the lag accepted once it stops shrinking, as fractions of ``Timing.switch``."""
@@ -45,7 +52,7 @@ async def check_takeover(step: Step, env: Environment) -> None:
     if not step.by_position:
         await _check_no_errant(step, env, new, old)
     await wait_until_unblocked(step, env, old)
-    await _catch_up(step, env, new, old)
+    await catch_up(step, env, new, old)
 
 
 async def predict_takeover(step: Step, env: Environment) -> None:
@@ -57,7 +64,7 @@ async def predict_takeover(step: Step, env: Environment) -> None:
         await wait_until_unblocked(step, env, old)
 
 
-async def _catch_up(step: Step, env: Environment, new: FencedSession, old: FencedSession) -> None:
+async def catch_up(step: Step, env: Environment, new: FencedSession, old: FencedSession) -> None:
     """Wait until the candidate's lag is small enough to be cleared during the write pause."""
     timing, least = env.timing, math.inf
     began = improved_at = time.monotonic()
@@ -81,7 +88,7 @@ async def _time_to_reach(step: Step, env: Environment, new: FencedSession, posit
     while not await wait_for_position(step, new, position, _SLICE_SECONDS):
         waited, channel = time.monotonic() - began, await channel_of(new) or {}
         await env.supervisor.reconsider(step, waited)
-        if channel.get("Replica_SQL_Running") != "Yes":
+        if channel.get("Replica_SQL_Running") != "Yes" and step.kind is not StepKind.SET_GROUP_PRIMARY:
             why = channel.get("Last_SQL_Error") or "no error"
             raise StepFailedError(step, f"its SQL thread has stopped: {why}")
         if waited > env.timing.catch_up:

@@ -10,7 +10,7 @@ rows, and leaves rows alone that agree with ``read_only``. Both can therefore ma
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.integrations.publish.masters import PublishedMaster
@@ -26,12 +26,15 @@ __all__ = [
     "find_owning_cluster",
     "hold_readers",
     "hold_writers",
+    "is_draining",
     "release_writers",
     "route_to_master",
+    "with_draining_readers",
 ]
 
 ONLINE, OFFLINE_SOFT, OFFLINE_HARD, SHUNNED = "ONLINE", "OFFLINE_SOFT", "OFFLINE_HARD", "SHUNNED"
 _STAND_IN = "[reader by orchestray until a replica is back]"
+_DRAINING = "[removed by orchestray once unused]"
 _READER_SETTINGS = re.compile(r" ?\[as a reader:((?: [a-z_]+=[0-9]{1,9})+)\]")
 _HOLD_MARKER = re.compile(r" ?\[held by orchestray(?:, weight ([0-9]{1,9}))?\]$")
 
@@ -54,6 +57,8 @@ class ServerRow:
     weight: int = 1
     comment: str = ""
     others: Mapping[str, str] = field(default_factory=dict)
+    is_spare: bool = False
+    """Whether ProxySQL shuns it, in the runtime only, to limit the number of a group's writers."""
 
 
 Rows = Sequence[ServerRow]
@@ -61,16 +66,19 @@ Names = Mapping[InstanceKey, InstanceKey]
 """Maps each address that the proxy uses to the key of the known server."""
 
 
-def configured_rows(runtime: Rows, memory: Rows) -> list[ServerRow]:
+def configured_rows(runtime: Rows, memory: Rows, group_writers: Collection[int] = ()) -> list[ServerRow]:
     """Return the runtime rows, with the statuses that an administrator set according to the memory table.
 
     The runtime alone is ambiguous: ProxySQL also shuns servers, and briefly shows deleted rows OFFLINE_HARD.
+    ``group_writers`` are the writer hostgroups of Galera clusters and replication groups.
     """
-    rows = {
-        (row.hostgroup, row.key): replace(row, status=ONLINE) if row.status.startswith(SHUNNED) else row
-        for row in runtime
-        if row.status != OFFLINE_HARD
-    }
+
+    def configured(row: ServerRow) -> ServerRow:
+        if row.status == SHUNNED and row.hostgroup in group_writers:
+            return replace(row, is_spare=True)
+        return replace(row, status=ONLINE) if row.status.startswith(SHUNNED) else row
+
+    rows = {(row.hostgroup, row.key): configured(row) for row in runtime if row.status != OFFLINE_HARD}
     rows |= {(row.hostgroup, row.key): row for row in memory if row.status in (OFFLINE_HARD, SHUNNED)}
     return list(rows.values())
 
@@ -224,6 +232,31 @@ def _reader_rows(
         *staying,
         *(replace(row, comment=f"{_strip_marker(row.comment)} {_STAND_IN}".strip()) for row in leaving),
     ]
+
+
+def is_draining(row: ServerRow) -> bool:
+    """Return whether the row counts as deleted, and only remains for its open transactions."""
+    return row.status == OFFLINE_SOFT and row.comment.endswith(_DRAINING)
+
+
+def with_draining_readers(
+    current: Rows, wanted: Rows, readers: Collection[int], in_use: Collection[tuple[int, InstanceKey]]
+) -> list[ServerRow]:
+    """Add the reader rows that ``wanted`` lacks as OFFLINE_SOFT, until they have no connection in use.
+
+    Deleting a row at once would disconnect every client that is inside a transaction on it.
+    """
+    kept, draining = {(row.hostgroup, row.key) for row in wanted}, []
+    for row in current:
+        place = row.hostgroup, row.key
+        if place in kept:
+            continue
+        if is_draining(row):
+            draining += [row] if place in in_use or row.hostgroup not in readers else []
+        elif row.hostgroup in readers:
+            comment = f"{_strip_marker(_release(row).comment)} {_DRAINING}".lstrip()
+            draining.append(replace(row, status=OFFLINE_SOFT, comment=comment))
+    return [*wanted, *draining]
 
 
 def _is_reader(row: ServerRow) -> bool:

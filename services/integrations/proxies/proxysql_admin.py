@@ -21,6 +21,7 @@ __all__ = ["MonitoredHostgroups", "ProxySQLAdmin", "ProxySQLError"]
 
 _CALL_SECONDS = 2.0
 _MONITORS = ("replication", "group_replication", "galera", "aws_aurora")
+_PLACE = "hostgroup_id || ':' || hostname || ':' || port"
 _COLUMNS = ("hostgroup_id", "hostname", "port", "status", "weight", "comment")
 
 
@@ -34,6 +35,8 @@ class MonitoredHostgroups:
     """Maps each monitored hostgroup to the table that configures it."""
     pairs: Mapping[int, Hostgroups]
     """The hostgroup pairs that follow ``read_only``, keyed by writer hostgroup."""
+    group_writers: frozenset[int] = frozenset()
+    """The writer hostgroups of Galera clusters and replication groups."""
 
 
 class _ProxyConnection(Connection):
@@ -57,22 +60,25 @@ class ProxySQLAdmin:
         except (KeyError, TypeError, ValueError):
             raise ProxySQLError(f"has unknown columns in {table}: is this ProxySQL?") from None
 
-    async def configured(self) -> list[ServerRow]:
-        return configured_rows(await self.servers(), await self.servers("mysql_servers"))
+    async def configured(self, monitored: MonitoredHostgroups) -> list[ServerRow]:
+        runtime, memory = await self.servers(), await self.servers("mysql_servers")
+        return configured_rows(runtime, memory, monitored.group_writers)
 
     async def monitored_hostgroups(self) -> MonitoredHostgroups:
         tables: dict[int, str] = {}
         pairs: dict[int, Hostgroups] = {}
+        group_writers: set[int] = set()
         for table in (f"mysql_{kind}_hostgroups" for kind in _MONITORS):
             for row in await self._run(f"SELECT * FROM runtime_{table}", may_be_missing=True):
                 if str(row.get("active", 1)) != "0":
                     tables |= {
                         int(value): table for name, value in row.items() if name.endswith("_hostgroup")
                     }
+                    group_writers |= {int(row["writer_hostgroup"])} if "offline_hostgroup" in row else set()
                 if table == "mysql_replication_hostgroups":
                     writer = int(row["writer_hostgroup"])
                     pairs[writer] = Hostgroups(writer, int(row["reader_hostgroup"]), is_monitored=True)
-        return MonitoredHostgroups(tables, pairs)
+        return MonitoredHostgroups(tables, pairs, frozenset(group_writers))
 
     async def variable(self, name: str) -> str:
         """Return the runtime value of a global variable, or "" if it does not exist."""
@@ -83,15 +89,16 @@ class ProxySQLAdmin:
         rows = await self._run("SELECT hostname, port FROM runtime_proxysql_servers", may_be_missing=True)
         return [InstanceKey(str(row["hostname"]), int(row["port"])) for row in rows]
 
-    async def connections_in_use(
-        self, hostgroups: Collection[int], servers: Collection[InstanceKey] | None = None
-    ) -> int:
+    async def rows_in_use(self) -> set[tuple[int, InstanceKey]]:
+        """Return the hostgroup and address of each row that has a connection in use."""
         rows = await self._run(
             "SELECT hostgroup, srv_host, srv_port, ConnUsed FROM stats_mysql_connection_pool"
         )
-        if servers is not None:
-            rows = [row for row in rows if InstanceKey(str(row["srv_host"]), int(row["srv_port"])) in servers]
-        return sum(int(row["ConnUsed"]) for row in rows if int(row["hostgroup"]) in hostgroups)
+        return {
+            (int(row["hostgroup"]), InstanceKey(str(row["srv_host"]), int(row["srv_port"])))
+            for row in rows
+            if int(row["ConnUsed"])
+        }
 
     async def prepare(self, rows: Sequence[ServerRow], hostgroups: Collection[int]) -> None:
         """Replace the rows of these hostgroups, including leftovers of earlier attempts, without loading."""
@@ -100,6 +107,11 @@ class ProxySQLAdmin:
 
     async def load(self) -> None:
         await self._run("LOAD MYSQL SERVERS TO RUNTIME")
+
+    async def reset_spare_writers(self, rows: Sequence[ServerRow]) -> None:
+        """Set spare writers ONLINE in the memory again, where SHUNNED means an administrator's choice."""
+        if spare := [row for row in rows if row.is_spare]:
+            await self._run(f"UPDATE mysql_servers SET status = 'ONLINE' WHERE {_PLACE} IN {_places(spare)}")
 
     async def save(self) -> None:
         await self._run("SAVE MYSQL SERVERS TO DISK")
@@ -170,9 +182,12 @@ def _replace_statements(rows: Sequence[ServerRow], hostgroups: Collection[int]) 
     yield (
         f"DELETE FROM mysql_servers WHERE hostgroup_id IN ({', '.join(map(str, sorted(hostgroups)))}) "
         "AND UPPER(status) NOT IN ('OFFLINE_HARD', 'SHUNNED') "
-        "AND hostgroup_id || ':' || hostname || ':' || port NOT IN "
-        + _sql_list(*(f"{row.hostgroup}:{row.key.hostname}:{row.key.port}" for row in kept))
+        f"AND {_PLACE} NOT IN {_places(kept)}"
     )
+
+
+def _places(rows: Sequence[ServerRow]) -> str:
+    return _sql_list(*(f"{row.hostgroup}:{row.key.hostname}:{row.key.port}" for row in rows))
 
 
 def _sql_values(row: ServerRow, others: Sequence[str]) -> str:

@@ -18,8 +18,10 @@ from services.integrations.proxies.hostgroups import (
     find_owning_cluster,
     hold_readers,
     hold_writers,
+    is_draining,
     release_writers,
     route_to_master,
+    with_draining_readers,
 )
 from services.integrations.proxies.proxysql_admin import MonitoredHostgroups, ProxySQLAdmin, ProxySQLError
 from services.integrations.proxies.proxysql_advice import configuration_warnings
@@ -134,7 +136,7 @@ class ProxySQLKeeper:
                 break
             try:
                 async with self._lock:
-                    if not await self._admin.connections_in_use(writers):
+                    if all(hostgroup not in writers for hostgroup, _ in await self._admin.rows_in_use()):
                         return True
             except ProxySQLError:
                 break
@@ -145,17 +147,18 @@ class ProxySQLKeeper:
         """Wait until no reader connection to a server is in use. Return False if that is not confirmed."""
         await self.arrange()
         readers = {groups.reader for groups in self._owners if groups.reader is not None}
-        addresses = {name for name, key in self._names.items() if key == server}
+        places = {(reader, name) for reader in readers for name, key in self._names.items() if key == server}
         with contextlib.suppress(ProxySQLError):
             while time.monotonic() < deadline:
                 async with self._lock:
-                    if not await self._admin.connections_in_use(readers, addresses):
+                    if places.isdisjoint(await self._admin.rows_in_use()):
                         return True
                 await asyncio.sleep(10 * _DRAIN_POLL_SECONDS)
         return False
 
     async def _reconcile(self) -> list[str]:
-        current, monitored = await self._admin.configured(), await self._admin.monitored_hostgroups()
+        monitored = await self._admin.monitored_hostgroups()
+        current = await self._admin.configured(monitored)
         claims = {_effective_pair(groups, monitored): claiming for groups, claiming in self._claims().items()}
         names = self._names = await self._resolve_names(current, claims)
         problems, owners = [], {}
@@ -168,18 +171,22 @@ class ProxySQLKeeper:
             else:
                 owners[groups] = owner
         self._owners = {groups: owner.cluster_id for groups, owner in owners.items()}
-        wanted = await self._plan_rows(current, names, owners)
+        wanted = await self._plan_rows([row for row in current if not is_draining(row)], names, owners)
+        wanted = await self._with_draining(current, wanted, owners)
         problems += _offline_masters(wanted, names, owners)
         if _changed_groups(current, wanted):
             # Rewrite all managed hostgroups, because loading also activates leftovers of interrupted changes.
             ours = {hg for groups in owners for hg in (groups.writer, groups.reader) if hg is not None}
             # ProxySQL's monitor changes only the runtime, and loading must not revert its changes.
             await self._admin.prepare(wanted, ours | monitored.tables.keys())
-            if not self._context.acts():
-                return problems
-            self._is_saved = False
-            await self._admin.load()
-            if not _is_loaded(current, wanted, await self._admin.configured(), monitored):
+            try:
+                if not self._context.acts():
+                    return problems
+                self._is_saved = False
+                await self._admin.load()
+            finally:
+                await self._admin.reset_spare_writers(wanted)
+            if not _is_loaded(current, wanted, await self._admin.configured(monitored), monitored):
                 raise ProxySQLError("did not keep the loaded servers: is another program changing them?")
             self._report_writer_changes(current, wanted, owners)
         # Do not save while clients are held: disk I/O would prolong the pause, and a restart should end it.
@@ -187,6 +194,11 @@ class ProxySQLKeeper:
             await self._admin.save()
             self._is_saved = True
         return problems
+
+    async def _with_draining(self, current: Rows, wanted: Rows, owned: Iterable[Hostgroups]) -> Rows:
+        in_use = await self._admin.rows_in_use() if any(map(is_draining, current)) else set()
+        readers = {groups.reader for groups in owned if groups.reader is not None}
+        return with_draining_readers(current, wanted, readers, in_use)
 
     def _holds_clients(self) -> bool:
         return any(map(self._is_held, self._owners.values()))

@@ -21,6 +21,7 @@ def with_primaries(
     """Give all members of a group the same primary, including those that are down, expelled or stopped.
 
     Where every member takes writes, the one in ``masters`` remains the primary for as long as it is healthy.
+    A desynced Galera node may be unable to commit, so it yields to a synced one.
     """
     groups: defaultdict[str, list[Instance]] = defaultdict(list)
     for server in known.values():
@@ -56,6 +57,7 @@ def _primary_of(members: list[Instance], masters: Collection[InstanceKey]) -> In
             member.serves_group,
             _has_source(member),
             not member.read_only,
+            not member.is_desynced,
             member.key in masters,
         ),
     ).key

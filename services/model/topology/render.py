@@ -94,8 +94,11 @@ def _status(instance: Instance, policy: RenderPolicy) -> str:
     if instance.is_replica and not instance.replication_running:
         return "nonreplicating"
     # For a delayed replica, measure the deviation from the configured delay in either direction.
-    behind_seconds = abs((instance.seconds_behind_master or 0) - instance.sql_delay_seconds)
-    if instance.is_replica and behind_seconds > policy.reasonable_maintenance_replication_lag_seconds:
+    behind = instance.replication_lag_seconds if instance.is_group_member else instance.seconds_behind_master
+    behind_seconds = abs((behind or 0) - instance.sql_delay_seconds)
+    if (
+        instance.is_replica or instance.is_group_member
+    ) and behind_seconds > policy.reasonable_maintenance_replication_lag_seconds:
         return "lag"
     return "ok"
 

@@ -13,7 +13,7 @@ from services.model.plurals import pluralize
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.external_sources import attach_external_steps, why_not_movable
+from services.planning.external_sources import attach_external_steps, move_warnings
 from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.failover.followers import (
     Followers,
@@ -331,7 +331,7 @@ def _notes(
         if replica.stall in (StallReason.STOPPED, StallReason.TRAPPED):
             yield f"the SQL thread of {replica.key} was stopped and stays stopped"
     yield events_warning(failed, policy.durability)
-    yield why_not_movable(failed)
+    yield from move_warnings(failed)
     if failed.external_channels and not policy.apply_promotion:
         yield "the external channel is not moved: ApplyMySQLPromotionAfterMasterFailover is false"
     if not policy.apply_promotion and failed.semi_sync_master_enabled:

@@ -15,6 +15,7 @@ from services.planning.failover.frozen_cluster import FrozenCluster, acknowledge
 from services.planning.failover.loss import Loss, estimate_loss
 from services.planning.failover.poll_moments import extrapolate_replicas
 from services.planning.fitness import is_offline
+from services.planning.mysql_shell import shell_warning
 from services.planning.plan import FailoverPlan, Refusal, Step
 
 __all__ = ["Rehearsal", "caveats", "rehearse"]
@@ -50,7 +51,7 @@ class Rehearsal:
     """All steps, beginning with the freeze. If the promotion is refused, the IO threads are restarted."""
     loss: Loss
     caveats: tuple[str, ...] = ()
-    """Warnings about settings that weaken the lossless guarantee."""
+    """Warnings about settings that weaken the lossless guarantee, or keep clients from following."""
 
 
 def rehearse(
@@ -108,6 +109,7 @@ def _apply_drain(
 
 
 def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
+    yield from filter(None, [shell_warning(master, replicas)])
     if len(replicas) > 1 and isinstance(empty_set_for(master, replicas), LogPrefix):
         effect = (
             ", and without it commits on the new master may hang" if has_lossless_settings(master) else ""

@@ -161,7 +161,7 @@ CONTROLS: Mapping[str, Control] = {
         "Disable source-side semi-sync", _no_objection, _replication.semi_sync_source_off
     ),
     "enable-semi-sync-replica": Control(
-        "Enable replica-side semi-sync", _no_objection, _replication.semi_sync_replica_on
+        "Enable replica-side semi-sync", _no_objection, _replication.set_semi_sync_replica
     ),
     "disable-semi-sync-replica": Control(
         "Disable replica-side semi-sync", _no_objection, _replication.semi_sync_replica_off

@@ -21,10 +21,10 @@ __all__ = [
     "restart",
     "running_threads",
     "semi_sync_replica_off",
-    "semi_sync_replica_on",
     "semi_sync_source_off",
     "semi_sync_source_on",
     "set_replica_semi_sync",
+    "set_semi_sync_replica",
     "start",
     "stop",
     "stop_after_relay_log",
@@ -111,7 +111,7 @@ def reset(subject: Subject) -> _Steps:
     instance = subject.instance
     forget = step(instance, StepKind.FORGET_SOURCE, "reset its replication settings and credentials")
     if not instance.is_replica:
-        return tuple(detach_external_steps(instance)) or (forget,)
+        return tuple(detach_external_steps(instance, subject.cluster)) or (forget,)
     return (_apply_relay_log_step(instance), forget)
 
 
@@ -188,7 +188,7 @@ def disable_source_step(instance: Instance) -> Step:
     return step(instance, StepKind.SEMI_SYNC_SOURCE_OFF, "disable source-side semi-sync")
 
 
-def semi_sync_replica_on(subject: Subject) -> _Steps:
+def set_semi_sync_replica(subject: Subject) -> _Steps:
     return set_replica_semi_sync(subject.instance, on=True)
 
 

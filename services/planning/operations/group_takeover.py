@@ -7,12 +7,19 @@ from collections.abc import Sequence
 from services.cluster_record.write_gate import group_switch_gate
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.eligibility import PromotionPolicy, promotion_bans, promotion_rule_rank
+from services.planning.eligibility import (
+    PromotionPolicy,
+    promotion_bans,
+    promotion_rule_rank,
+    why_too_far_behind,
+)
 from services.planning.fitness import drawbacks, why_closed
 from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.writable_steps import group_primary_step
 
 __all__ = ["plan_group_takeover"]
+
+_CURRENT_SECONDS = 1
 
 
 def plan_group_takeover(
@@ -23,10 +30,12 @@ def plan_group_takeover(
     *,
     may_choose: bool,
 ) -> Plan | Refusal:
-    if primary.external_channels or primary.is_replica:
+    if primary.is_replica or any(
+        channel.receives or channel.applies for channel in primary.external_channels
+    ):
         return Refusal.because(
-            f"{primary.key} also replicates from outside its group: remove that channel, switch the primary, "
-            "and create the channel there"
+            f"{primary.key} also replicates from outside its group: stop that channel, switch the primary, "
+            "and start the channel there"
         )
     members = [
         server
@@ -39,9 +48,7 @@ def plan_group_takeover(
     if len(members) > 1 and not may_choose and primary.replication_group_is_single_primary:
         names = ", ".join(str(member.key) for member in members)
         return Refusal.because(f"target instance not indicated: name the member to promote ({names})")
-    members.sort(
-        key=lambda peer: (promotion_rule_rank(peer), peer.data_center != primary.data_center, peer.key)
-    )
+    members.sort(key=lambda peer: _rank(peer, primary))
     reasons = []
     for member in members:
         gate = group_switch_gate(member, primary)
@@ -49,6 +56,7 @@ def plan_group_takeover(
             gate.refusal,
             *promotion_bans(primary, member, policy, ""),
             why_closed(member),
+            why_too_far_behind(member, policy),
             "is downtimed" * member.is_downtimed,
         ]
         if not any(bans):
@@ -61,3 +69,15 @@ def plan_group_takeover(
             )
         reasons.append(f"{member.key} cannot take over: {', '.join(filter(None, bans))}")
     return Refusal.because("; ".join(reasons))
+
+
+def _rank(member: Instance, primary: Instance) -> tuple[bool, int, bool, int, InstanceKey]:
+    """Rank a current member first, because a new primary takes no writes until it has applied its backlog."""
+    lag = member.replication_lag_seconds or 0
+    return (
+        lag > _CURRENT_SECONDS,
+        promotion_rule_rank(member),
+        member.data_center != primary.data_center,
+        lag,
+        member.key,
+    )

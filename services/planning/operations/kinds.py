@@ -77,8 +77,9 @@ def _takeover_plan(
         return Refusal.because(
             f"{master.key} is a deposed master: a takeover would create a second writable server"
         )
+    takeover = replace(policy.takeover, accepts_loss=request.force)
     return plan_takeover(
-        master, instances, policy.takeover, request.other, name=request.name, argument=request.argument
+        master, instances, takeover, request.other, name=request.name, argument=request.argument
     )
 
 

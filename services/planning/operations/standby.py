@@ -44,4 +44,5 @@ def detach_steps(subject: Subject) -> tuple[Step, ...]:
         f"check that {source_names(channels)} takes no writes, and wait for its last transactions",
         options=ExternalOptions(channels=channels, is_forced=subject.force),
     )
-    return (check, *detach_external_steps(master, is_forced=subject.force))
+    options = ExternalOptions(is_forced=subject.force)
+    return (check, *detach_external_steps(master, subject.cluster, options=options))

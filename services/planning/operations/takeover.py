@@ -18,9 +18,16 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.watched_backend import backend_warning
 from services.planning.compatibility import ReplicationPolicy, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
-from services.planning.external_sources import attach_external_steps, detach_external_steps, why_not_movable
+from services.planning.external_sources import (
+    attach_external_steps,
+    detach_external_steps,
+    move_warnings,
+    why_filters_would_return,
+    why_not_movable,
+)
 from services.planning.failover.candidates import assess
 from services.planning.fitness import drawbacks
+from services.planning.mysql_shell import shell_warning
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.operations.group_takeover import plan_group_takeover
@@ -30,7 +37,7 @@ from services.planning.read_only_notes import made_writable_note, stays_read_onl
 from services.planning.scheduled_events import enable_events_steps, events_warning, stop_scheduler_steps
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
-from services.planning.step_options import SemiSyncOptions, SwitchOptions, TakeoverOptions
+from services.planning.step_options import ExternalOptions, SemiSyncOptions, SwitchOptions, TakeoverOptions
 from services.planning.writable_steps import writable_step
 
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
@@ -50,6 +57,7 @@ class TakeoverPolicy:
     may_choose: bool = False
     """Whether to choose among several replicas when the request does not name one."""
     forced: bool = False
+    accepts_loss: bool = False
 
 
 def plan_takeover(
@@ -73,6 +81,8 @@ def plan_takeover(
     replicas = [peer for peer in instances if peer.master_key == master.key and peer.key != master.key]
     members = [replica for replica in replicas if not _is_side_replica(replica, master)]
     if reason := _why_no_candidate(master, members, policy, designated) or _why_cannot_demote(master, policy):
+        return Refusal.because(reason)
+    if not policy.forced and (reason := why_not_movable(master) or why_filters_would_return(master, members)):
         return Refusal.because(reason)
     promotion = replace(policy.promotion, is_takeover=True)
     ranked = rank(master, assess(master, members, promotion), promotion)
@@ -125,7 +135,7 @@ def _why_cannot_demote(master: Instance, policy: TakeoverPolicy) -> str:
             f"{master.key} could not replicate from the new master, because MariaDB does not store the "
             "replication account in a table: set ReplicationCredentialsQuery"
         )
-    return why_not_movable(master)
+    return ""
 
 
 def _plan_for(
@@ -155,11 +165,12 @@ def _plan_for(
                     f"(`orchestray -c begin-downtime -i {sibling.key} -r takeover`)"
                 )
             skipped[sibling.key] = f"it stays a replica of {master.key}: {why}"
-    if why := why_cannot_follow(master, chosen, policy.replication) if not master.is_replica else "":
+    why = why_cannot_follow(master, chosen, policy.replication) if not master.is_replica else ""
+    if why := why or why_filters_would_return(master, (chosen, *siblings)):
         skipped[master.key] = f"it stays read-only and does not become a replica: {why}"
     followers = [peer for peer in siblings if not peer.is_downtimed and peer.key not in skipped]
     planner = _TakeoverPlanner(
-        master, chosen, followers, instances, old_follows=master.key not in skipped, forced=policy.forced
+        master, chosen, followers, instances, old_follows=master.key not in skipped, policy=policy
     )
     steps = planner.steps(
         gate, kills_blockers, enable_events_steps(master, chosen, policy.promotion.durability)
@@ -177,6 +188,8 @@ def _plan_for(
         _read_only_warning(master, chosen),
         *(f"{chosen.key} {text}" for text in drawbacks(chosen, master)),
         events_warning(master, policy.promotion.durability),
+        *move_warnings(master),
+        shell_warning(master, instances),
     )
     return Plan(
         name="",
@@ -222,9 +235,9 @@ class _TakeoverPlanner:
         cluster: Sequence[Instance],
         *,
         old_follows: bool,
-        forced: bool,
+        policy: TakeoverPolicy,
     ) -> None:
-        self._forced = forced
+        self._forced, self._accepts_loss = policy.forced, policy.forced and policy.accepts_loss
         self._old, self._new, self._followers, self._cluster = old, new, followers, cluster
         self._needs_channel = old_follows and not old.is_replica
         is_connected = self._needs_channel or old.receiver_state is ThreadState.RUNNING
@@ -244,7 +257,8 @@ class _TakeoverPlanner:
             options=TakeoverOptions(kills_blockers=kills_blockers),
         )
         steps.add_stage([check])  # Check first too, so that no replica is moved to a lagging candidate.
-        steps.add_stage(detach_external_steps(old, moves=True))
+        removal = ExternalOptions(moves=True, needs_account=not self._forced, is_forced=self._accepts_loss)
+        steps.add_stage(detach_external_steps(old, self._cluster, options=removal))
         for co_master_step in self._co_master_steps():
             steps.add_stage([co_master_step])
         for move in before:

@@ -32,7 +32,13 @@ from services.planning.rejoin.rejoin import (
 )
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
-from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions, Threads
+from services.planning.step_options import (
+    CopyOptions,
+    DelayOptions,
+    ExternalOptions,
+    ReadOnlyOptions,
+    Threads,
+)
 
 __all__ = ["ACCEPTS_LOSS", "REBUILD", "RebuildRequest", "is_master_again", "plan_rebuild", "steps_after_copy"]
 
@@ -78,7 +84,8 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     ]
     if target.semi_sync_master_enabled:
         before.append(disable_source_step(target))
-    before += detach_external_steps(target, master=master.key, is_forced=request.accepts_loss)
+    removal = ExternalOptions(is_forced=request.accepts_loss)
+    before += detach_external_steps(target, servers, master=master.key, options=removal)
     if request.is_automatic:
         what = "check that it has no extra transactions beyond those that were saved"
         before.append(step(target, StepKind.CHECK_NO_EXTRA, what, source=master.key))

@@ -24,7 +24,7 @@ from services.model.rejoin_state import (
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow
-from services.planning.external_sources import detach_external_steps
+from services.planning.external_sources import detach_external_steps, why_filters_would_return
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
@@ -152,6 +152,8 @@ def attach_steps(
     server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
 ) -> list[Step]:
     """Return the steps that attach a server with no source, ending with REJOIN. Raises MoveRefusedError."""
+    if reason := why_filters_would_return(server, servers):
+        raise MoveRefusedError(reason)
     template = _channel_template(server, master, servers, queries_account=rules.queries_account)
     like = f", with the channel settings of {template.key}" if template != master else ""
     may_acknowledge = may_acknowledge and server.semi_sync_available and not rules.is_managed
@@ -165,7 +167,7 @@ def attach_steps(
     ]
     if server.semi_sync_master_enabled:
         steps.append(disable_source_step(server))
-    steps += detach_external_steps(server, master=master.key)
+    steps += detach_external_steps(server, servers, master=master.key)
     removal = ""
     if has_leftover_channel(master, server):
         if master.maintenance:

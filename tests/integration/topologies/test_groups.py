@@ -75,3 +75,34 @@ def test_a_member_that_is_writable_outside_its_group_is_reported(site, kind):
     with site.outside_group(left := site.group.servers[2]):
         left.execute("SET GLOBAL read_only = 0")
         site.until(lambda: f"{left.key} is writable outside its running" in findings(site))
+
+
+def client(site, *words):
+    return orchestray("-c", *map(str, words), "-U", site.node.url)
+
+
+@pytest.mark.parametrize("kind", ["single-primary"])
+def test_a_takeover_avoids_a_member_with_a_backlog(site, kind):
+    _, *others = site.group.servers
+    behind, current = sorted(others, key=lambda server: server.key)  # the first would win a tie
+    with site.falling_behind(behind):
+        site.until(lambda: site.lag_of(behind) > 2)
+        assert site.lag_of(current) == 0
+        done = client(site, "graceful-master-takeover-auto", "-a", "shop")
+        assert done.stdout.strip() == str(current.key), done.stderr
+
+        refused = client(site, "graceful-master-takeover", "-a", "shop", "-d", behind.key)
+        assert "ReasonableMaintenanceReplicationLagSeconds" in refused.stderr
+        assert site.group.is_primary(current)
+    site.until(lambda: site.lag_of(behind) == 0)
+
+
+@pytest.mark.parametrize("kind", ["galera"])
+def test_a_blocked_galera_node_yields_the_writes_and_does_not_get_them_back(site, kind):
+    donor = site.master()
+    with site.falling_behind(donor):
+        site.until(lambda: site.master_port() not in (None, donor.port) and site.lag_of(donor))
+        writer = site.master_port()
+    site.until(lambda: site.lag_of(donor) == 0)
+    site.write_and_await("after_the_lock")
+    assert site.master_port() == writer

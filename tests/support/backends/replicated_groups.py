@@ -107,6 +107,26 @@ class WatchedGroup:
         self.master().execute(f"CREATE DATABASE {name}", timeout_seconds=30)
         self.until(lambda: self.replica.query(f"SHOW DATABASES LIKE '{name}'"))
 
+    def lag_of(self, server):
+        return self.node.instances()[str(server.key)]["ReplicationLagSeconds"]["Int64"]
+
+    @contextmanager
+    def falling_behind(self, server):
+        """Hold the lock of a backup on a member, while another one commits."""
+        name = f"locked_{time.time_ns()}"
+        master = self.master()
+        master.execute(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
+        self.until(
+            lambda: server.query(f"SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{name}'")
+        )
+        writer = next(other for other in (master, *self.group.servers) if other is not server)
+        with server.connect() as locking:
+            locking.query(
+                "FLUSH TABLES WITH READ LOCK" if self.kind == "galera" else f"LOCK TABLES {name}.t READ"
+            )
+            writer.execute(f"INSERT INTO {name}.t VALUES (1)")
+            yield
+
     @contextmanager
     def outside_group(self, server):
         if self.kind == "galera":

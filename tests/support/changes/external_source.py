@@ -56,6 +56,55 @@ class ExternalSource:
         """Insert a row. The table has no key, so applying it twice would change the checksum."""
         self.server.execute(f"INSERT INTO outside.fed VALUES ({next(self._rows)})")
 
+    def delay(self, master, seconds):
+        name = f"'{self.channel}'"
+        if self.cluster.is_mariadb:
+            master.execute(
+                f"STOP SLAVE {name}",
+                f"CHANGE MASTER {name} TO MASTER_DELAY = {seconds}",
+                f"START SLAVE {name}",
+            )
+        else:
+            change = f"CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds} FOR CHANNEL {name}"
+            execute(master, "STOP REPLICA SQL_THREAD", change, "START REPLICA SQL_THREAD")
+
+    def filter_server_wide(self, master):
+        """Take only the source's schema, by a filter that would also apply to a channel to the cluster."""
+        if not self.cluster.is_mariadb:
+            change = "CHANGE REPLICATION FILTER REPLICATE_WILD_DO_TABLE = ('outside.%')"
+            execute(master, "STOP REPLICA", change, "START REPLICA")
+            return
+        name = f"'{self.channel}'"
+        select, change = (
+            f"SET default_master_connection = {name}",
+            "SET GLOBAL replicate_wild_do_table = 'outside.%'",
+        )
+        master.execute(select, "STOP SLAVE", change, "START SLAVE")
+
+    def await_received(self, master):
+        log = self.server.query("SHOW BINARY LOGS")[-1]
+        end = log["Log_name"], log["File_size"]
+        self.cluster.until(
+            lambda: (
+                ((status := self.status_on(master))["Source_Log_File"], status["Read_Source_Log_Pos"]) >= end
+            )
+        )
+
+    def enable_semi_sync(self):
+        """Let the source accept acknowledgements, with a timeout so short that it needs none."""
+        if not self.server.query("SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%_timeout'"):
+            library = self.cluster.topology.flavour.to_dialect("semisync_source.so")
+            name = self.cluster.topology.flavour.to_dialect("rpl_semi_sync_source")
+            self.server.execute("SET sql_log_bin = 0", f"INSTALL PLUGIN {name} SONAME '{library}'")
+        settings = "SET GLOBAL rpl_semi_sync_source_timeout = 1, GLOBAL rpl_semi_sync_source_enabled = 1"
+        self.server.execute(self.cluster.topology.flavour.to_dialect(settings))
+
+    @property
+    def acknowledging_replicas(self):
+        return int(
+            self.server.status(self.cluster.topology.flavour.to_dialect("Rpl_semi_sync_source_clients"))
+        )
+
     @contextlib.contextmanager
     def busy(self, pause=0.01):
         stop = threading.Event()

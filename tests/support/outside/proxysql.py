@@ -3,9 +3,10 @@
 It speaks the MySQL protocol on an admin port and a client port. The admin interface is SQLite, with tables
 for the memory, runtime and disk layers. For each transaction a client gets a connection to an ONLINE server,
 or waits for one. It keeps that connection for some statements after an insert id. A SELECT outside a
-transaction goes to a reader; a dead reader is shunned and another one is tried.
+transaction goes to a reader; a dead reader is shunned and another one is tried. A READ ONLY transaction stays
+on one reader, and fails if that row is deleted.
 
-`monitor` and `join` start the read_only monitor and cluster replication.
+`monitor`, `monitor_galera` and `join` start the monitors and cluster replication.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from itertools import count
+from itertools import chain, count
 
 import pymysql
 
@@ -167,6 +168,24 @@ class ProxySQLStandIn:
         self.sql(f"INSERT INTO runtime_mysql_replication_hostgroups VALUES ({WRITERS}, {READERS})")
         self._every(seconds, check)
 
+    def monitor_galera(self, writers: int, seconds: float) -> None:
+        """Allow one writer in this hostgroup, by shunning the others in the runtime only.
+
+        A load undoes that until the next check.
+        """
+
+        def check() -> None:
+            rows = f"hostgroup_id = {writers} AND status IN ('ONLINE', 'SHUNNED')"
+            best = f"(SELECT MAX(port) FROM runtime_mysql_servers WHERE {rows})"
+            self.sql(
+                f"UPDATE runtime_mysql_servers SET status = IIF(port = {best}, 'ONLINE', 'SHUNNED') WHERE {rows}"
+            )
+
+        hostgroups = ", ".join(str(writers + offset) for offset in range(4))
+        self.sql(f"INSERT INTO runtime_mysql_galera_hostgroups VALUES ({hostgroups}, 1)")
+        check()
+        self._every(seconds, check)
+
     def join(self, peer: ProxySQLStandIn, seconds: float = 1.0) -> None:
         """Copy the peer's servers once it has had newer ones in three checks, as a cluster member does."""
         differences = 0
@@ -252,7 +271,11 @@ class ProxySQLStandIn:
         pool: dict[InstanceKey, pymysql.Connection] = {}
         used, kept_for = None, 0
         try:
-            for statement in _statements(caller, self.account):
+            statements = _statements(caller, self.account)
+            for statement in statements:
+                if used is None and statement.endswith("READ ONLY"):
+                    self._serve_read_transaction(caller, chain([statement], statements))
+                    continue
                 if used is None and statement.startswith("SELECT"):
                     caller.sendall(packets.framed(self._read(statement), 1))
                     continue
@@ -274,6 +297,24 @@ class ProxySQLStandIn:
             if used is not None:
                 self.count_in_use(used, -1)
             _close(pool)
+
+    def _serve_read_transaction(self, caller: socket.socket, statements: Iterator[str]) -> None:
+        with self._changed:
+            online = [key for key, status in self.servers(READERS).items() if status == "ONLINE"]
+            key = online[next(self._reads) % len(online)]
+            self.count_in_use(key, 1, READERS)
+        try:
+            with _connect(key.port, self.account) as connection, connection.cursor() as cursor:
+                for statement in statements:
+                    if self.servers(READERS).get(key, "OFFLINE_HARD") == "OFFLINE_HARD":
+                        raise ConnectionAbortedError  # the proxy repeats no statement of a transaction
+                    cursor.execute(statement)
+                    names = [column[0] for column in cursor.description or ()]
+                    caller.sendall(packets.framed(_result(names, cursor.fetchall()), 1))
+                    if not connection.server_status & 1:
+                        return
+        finally:
+            self.count_in_use(key, -1, READERS)
 
     def _read(self, statement: str) -> list[bytes]:
         deadline = time.monotonic() + _WAIT_SECONDS

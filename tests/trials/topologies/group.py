@@ -75,6 +75,20 @@ class GroupSite(WatchedGroup):
         assert done.returncode == 0, done.stderr
         assert self.master() is new
 
+    def take_over_beside_a_lagging_member(self):
+        behind = self._secondary()
+        with self.falling_behind(behind):
+            self.until(lambda: self.lag_of(behind) > 1)
+            done = orchestray("-c", "graceful-master-takeover-auto", "-a", "shop", "-U", self.node.url)
+            assert done.returncode == 0, done.stderr
+            assert self.master() is not behind
+            self._writers.wait_for_write(5)
+
+    def block_master(self):
+        self.heal()
+        with self.falling_behind(blocked := self.master()):
+            self.until(lambda: self.master_port() not in (None, blocked.port))
+
     def switch_primary_by_hand(self):
         new = self._secondary()
         new.execute(f"SELECT group_replication_set_as_primary('{new.variable('server_uuid')}')")

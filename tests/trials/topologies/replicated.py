@@ -16,6 +16,7 @@ _ADVICE_SECONDS = 15
 _HEAL_SECONDS = 180
 _FAILOVER_SECONDS = 40
 _OUTAGE_SECONDS = 5
+_DELAY_SECONDS = 2
 
 
 class ReplicatedSite:
@@ -35,6 +36,8 @@ class ReplicatedSite:
             settings = self._source.settings
         self._cluster, self.servers = cluster, cluster.servers
         self._use_names(walk.name)
+        self._options = walk.options
+        self._set_channel_options()
         cleanup.callback(self._feeding.close)
         self._feed()
         self.node = cluster.start_node(
@@ -54,6 +57,15 @@ class ReplicatedSite:
             execute(replica, "STOP REPLICA")
             self._cluster.topology._replicate(replica, master)
         master.execute(f"SET GLOBAL read_only = {int(self._is_standby)}")
+
+    def _set_channel_options(self):
+        master, source = self.servers[0], self._source
+        if "server-wide filter" in self._options:
+            source.filter_server_wide(master)
+        if "delay" in self._options:
+            source.delay(master, _DELAY_SECONDS)
+        if "semi-sync source" in self._options:
+            source.enable_semi_sync()
 
     def _feed(self):
         if self._source is not None:
@@ -127,6 +139,8 @@ class ReplicatedSite:
 
     def heal(self):
         self._wait_with_advice(self._is_healed)
+        if self._source is not None and "semi-sync source" in self._options:
+            assert not self._source.acknowledging_replicas, "the cluster acknowledges the source's commits"
         if self._is_standby:
             assert not self._cluster.writers.acknowledged, "the standby cluster acknowledged writes"
         else:
@@ -207,6 +221,8 @@ class ReplicatedSite:
         if self._source is not None:
             self._feeding.close()
             self._source.server.restart()
+            if "semi-sync source" in self._options:
+                self._source.enable_semi_sync()
             self._feed()
 
     def promote_standby(self):

@@ -22,11 +22,12 @@ EVENTS = {
     "named hosts": _NAMED,
     "external source": (*_NAMED, "restart_source"),
     "standby": (*_NAMED, "restart_source"),
-    "single-primary": (*_GROUP, "take_over", "switch_primary_by_hand"),
+    "single-primary": (*_GROUP, "take_over", "switch_primary_by_hand", "take_over_beside_a_lagging_member"),
     "multi-primary": _GROUP,
-    "galera": _GROUP,
+    "galera": (*_GROUP, "block_master"),
 }
 """The events of each topology, as names of its site's methods."""
+CHANNEL_OPTIONS = ("server-wide filter", "delay", "semi-sync source")
 GROUPS = ("single-primary", "multi-primary", "galera")
 _CYCLE = (
     *((name, flavour) for name in EVENTS if name not in GROUPS for flavour in ("mariadb", "mysql")),
@@ -42,9 +43,13 @@ class TopologyWalk:
     channel: str
     steps: tuple[tuple[str, bool], ...]
     """Each event, and whether the cluster may heal completely before the next one."""
+    options: tuple[str, ...] = ()
+    """Those of `CHANNEL_OPTIONS` that the external channel has."""
 
     def __str__(self) -> str:
-        return f"{self.flavour} {self.topology}; " + ", ".join(event for event, _ in self.steps)
+        return f"{', '.join((f'{self.flavour} {self.topology}', *self.options))}; " + ", ".join(
+            event for event, _ in self.steps
+        )
 
 
 def topology_walk_of(seed: int) -> TopologyWalk:
@@ -53,7 +58,9 @@ def topology_walk_of(seed: int) -> TopologyWalk:
     steps = [(rng.choice(EVENTS[topology]), rng.random() < 0.6) for _ in range(rng.randint(8, 10))]
     if topology == "standby":
         steps[rng.randint(-3, -1)] = ("promote_standby", True)
-    return TopologyWalk(str(seed), topology, flavour, rng.choice(("", "migration")), tuple(steps))
+    channel, has_source = rng.choice(("", "migration")), "restart_source" in EVENTS[topology]
+    options = tuple(option for option in CHANNEL_OPTIONS if has_source and rng.random() < 0.5)
+    return TopologyWalk(str(seed), topology, flavour, channel, tuple(steps), options)
 
 
 def has_two_writers(acknowledged: Sequence[tuple[int, int, float]]) -> bool:

@@ -9,8 +9,8 @@ from itertools import pairwise
 import pytest
 from pydantic import TypeAdapter
 
-from tests.trials.walks.tiers import tier_of
 from tests.trials.walks.generator import walk_of
+from tests.trials.walks.tiers import tier_of
 from tests.trials.walks.walk import VARIANTS, Kind, Pace, Step, Walk
 
 WALKS = [walk_of(seed, (3,)) for seed in range(1, 201)]

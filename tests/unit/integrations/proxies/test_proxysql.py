@@ -80,8 +80,44 @@ async def test_the_new_writer_inherits_limits_and_the_old_one_is_a_reader_once_i
         leader.masters.reported([replace(ORDERS_ON_B, readers=frozenset({A}))])
         await until(lambda: proxy.servers(READERS)[A] == "ONLINE")
         assert proxy.servers(READERS, "comment")[A] == "Zoë's \\"
-        assert proxy.servers(READERS) == {A: "ONLINE"}
+        await until(lambda: proxy.servers(READERS) == {A: "ONLINE"})
         assert leader.messages == [f"ProxySQL {proxy.address}: hostgroup 10 now routes to {B} instead of {A}"]
+
+
+async def test_a_promoted_reader_is_deleted_only_once_its_transactions_have_ended(proxy) -> None:
+    proxy.count_in_use(B, 1, READERS)
+    async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({C}))):
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+    async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({C}))):  # the next leader
+        proxy.statements.clear()
+        assert await gets_no_writes(proxy)
+        assert proxy.servers(READERS)[B] == "OFFLINE_SOFT"
+        proxy.count_in_use(B, -1, READERS)
+        await until(lambda: B not in proxy.servers(READERS))
+
+
+async def test_a_draining_reader_serves_again_if_it_is_demoted(proxy) -> None:
+    proxy.count_in_use(B, 1, READERS)
+    async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({C}))) as leader:
+        await until(lambda: proxy.servers(READERS)[B] == "OFFLINE_SOFT")
+        leader.masters.reported([replace(ORDERS, readers=frozenset({B, C}))])
+        await until(lambda: proxy.servers(READERS) == {B: "ONLINE", C: "ONLINE"})
+        assert proxy.servers(READERS, "comment")[B] == ""
+
+
+async def test_a_load_leaves_a_galera_cluster_on_the_same_proxy_with_one_writer(proxy) -> None:
+    galera = 30
+    proxy.change(
+        f"INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES ({galera}, '127.0.0.1', 4)"
+    )
+    proxy.change(
+        f"INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES ({galera}, '127.0.0.1', 5)"
+    )
+    proxy.monitor_galera(galera, seconds=60)
+    async with running_leader(proxy, ORDERS_ON_B):
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+    assert proxy.servers(galera) == {X: "SHUNNED", Y: "ONLINE"}
+    assert proxy.servers(galera, layer="disk_") == {X: "ONLINE", Y: "ONLINE"}
 
 
 @pytest.mark.parametrize(

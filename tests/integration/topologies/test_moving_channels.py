@@ -1,0 +1,147 @@
+"""A planned change moves all of an external channel, with the server-wide state that shapes it, or refuses."""
+
+import re
+
+import pytest
+
+from services.mysql.channel_columns import ColumnKind, classify
+from services.mysql.dialect import dialect_for, modern_columns
+from tests.support.changes.dba_actions import commit, execute, purge_logs, rows_of, run_command
+from tests.support.changes.external_source import with_external_source
+
+pytestmark = pytest.mark.long
+
+
+def take_over(cluster, old, new, *more):
+    return cluster.client("graceful-master-takeover-auto", "-i", old.key, "-d", new.key, *more)
+
+
+def await_channel(cluster, source, server):
+    cluster.until(lambda: (source.status_on(server) or {}).get("Replica_IO_Running") == "Yes")
+
+
+def assert_refused(cluster, source, old, new, words):
+    """Check that the dry run predicts the refusal, and that the channel stays. Return the refusal."""
+    cluster.until(lambda: words in take_over(cluster, old, new, "--dry-run").stderr)
+    refusal = take_over(cluster, old, new).stderr
+    assert words in refusal and source.status_on(old) and not source.status_on(new)
+    return refusal
+
+
+def test_every_column_of_a_channel_is_classified(server_binary):
+    with with_external_source(server_binary, 1) as (cluster, _):
+        master = cluster.servers[0]
+        dialect = dialect_for(master.variable("version"))
+        queries = (dialect.channels, *(query for group in dialect.channel_tables for query in group))
+        columns = {column for query in queries for column in modern_columns(master.query(query)[0])}
+        assert {column for column in columns if classify(column) is ColumnKind.UNKNOWN} == set()
+
+
+def test_a_global_filter_moves_with_the_channel(mysqld):
+    with with_external_source(mysqld, 1) as (cluster, source):
+        old, new = cluster.servers
+        source.filter_server_wide(old)
+        cluster.start_node(**source.settings).wait_settled()
+
+        assert take_over(cluster, old, new).returncode == 0
+
+        assert source.status_on(new)["Replicate_Wild_Do_Table"] == "outside.%"
+        rows = commit(new)
+        cluster.until(lambda: rows_of(old) == rows)
+
+
+@pytest.mark.parametrize("is_planned", [True, False], ids=["takeover", "rejoin"])
+@pytest.mark.parametrize("channel", ["", "migration"])
+def test_a_server_with_a_filter_in_its_option_file_gets_no_channel_to_the_cluster(
+    server_binary, channel, is_planned
+):
+    with with_external_source(server_binary, 2, channel) as (cluster, source):
+        old, new, _ = cluster.servers
+        old.options["replicate-wild-do-table"] = "outside.%"
+        old.restart()
+        old.execute("SET GLOBAL read_only = 0")
+        cluster.start_node(**source.settings).wait_settled()
+        if is_planned:
+            refusal = assert_refused(cluster, source, old, new, "would skip the cluster")
+        else:
+            old.kill()
+            new = cluster.master()
+            old.start()
+            cluster.node.wait_for_log("cannot rejoin automatically.*would skip the cluster", 60)
+            refusal = cluster.client("rejoin", "-i", old.key).stderr
+
+        old.execute(*re.search("and run: (.+)", refusal)[1].split("; "))
+        if is_planned:
+            cluster.until(lambda: take_over(cluster, old, new, "--dry-run").returncode == 0)
+            assert take_over(cluster, old, new).returncode == 0
+            assert source.status_on(new)["Replicate_Wild_Do_Table"] == "outside.%"
+        rows = commit(new)
+        cluster.until(lambda: rows_of(old) == rows, 60)
+
+
+@pytest.mark.parametrize("is_purged", [True, False])
+def test_a_delayed_relay_log_is_given_up_only_if_the_source_still_has_it(server_binary, is_purged):
+    with with_external_source(server_binary, 1) as (cluster, source):
+        old, new = cluster.servers
+        source.delay(old, 3600)
+        source.write()
+        source.await_received(old)
+        cluster.start_node(**source.settings).wait_settled()
+        if is_purged:
+            purge_logs(cluster, source.server)
+            assert_refused(cluster, source, old, new, "cannot send it again")
+        else:
+            assert take_over(cluster, old, new).returncode == 0
+            assert source.status_on(new)["SQL_Delay"] == 3600
+            source.delay(new, 0)
+            source.await_equal_checksums()
+
+
+@pytest.mark.parametrize("is_planned", [True, False], ids=["takeover", "failover"])
+def test_a_filtered_mariadb_channel_keeps_its_position(mariadbd, is_planned):
+    with with_external_source(mariadbd, 2, "migration") as (cluster, source):
+        old, new, _ = cluster.servers
+        source.server.execute("INSERT INTO outside.skipped VALUES (1)")
+        source.await_received(old)
+        purge_logs(cluster, source.server)
+        cluster.start_node(**source.settings).wait_settled()
+        cluster.write()
+        if is_planned:
+            assert not take_over(cluster, old, new).stderr
+        else:
+            old.kill()
+        await_channel(cluster, source, cluster.master())
+        source.write()
+        source.await_equal_checksums()
+
+
+@pytest.mark.parametrize("is_planned", [True, False], ids=["takeover", "failover"])
+def test_a_successor_does_not_acknowledge_the_commits_of_the_source(server_binary, is_planned):
+    with with_external_source(server_binary) as (cluster, source):
+        old, new, _ = cluster.servers
+        source.enable_semi_sync()
+        cluster.start_node(**source.settings).wait_settled()
+        if is_planned:
+            assert not take_over(cluster, old, new).stderr
+        else:
+            old.kill()
+        await_channel(cluster, source, cluster.master())
+        source.write()
+        source.await_equal_checksums()
+        assert source.acknowledging_replicas == 0
+
+
+def test_an_unsupported_setting_refuses_a_takeover_but_not_a_forced_one(mysqld):
+    with with_external_source(mysqld, 1) as (cluster, source):
+        old, new = cluster.servers
+        execute(
+            old, "STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_BIND = '127.0.0.1'", "START REPLICA"
+        )
+        cluster.start_node(**source.settings).wait_settled()
+        assert_refused(cluster, source, old, new, "SOURCE_BIND")
+        assert "SOURCE_BIND" in str(cluster.rehearsal(old)["Notes"])
+
+        forced = run_command(cluster, "force-master-takeover", "-i", old.key, "-d", new.key)
+
+        assert "SOURCE_BIND" in forced.stdout + forced.stderr
+        await_channel(cluster, source, new)
