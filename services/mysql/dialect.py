@@ -129,7 +129,8 @@ class Dialect:
         """Return the query for the transactions that a member of Group Replication has received."""
         return (
             "SELECT RECEIVED_TRANSACTION_SET AS received "
-            "FROM performance_schema.replication_connection_status WHERE CHANNEL_NAME = 'group_replication_applier'"
+            "FROM performance_schema.replication_connection_status "
+            "WHERE CHANNEL_NAME = 'group_replication_applier'"
         )
 
     @property

@@ -178,6 +178,24 @@ def test_an_open_transaction_can_commit_before_the_switch(cluster: ProxiedCluste
     assert new.query("SELECT id FROM app.acknowledged WHERE id = 1")
 
 
+def test_readers_inside_transactions_survive_a_takeover(cluster: ProxiedCluster) -> None:
+    _, (new, _) = cluster.settled()
+    proxy = cluster.proxies[0]
+    wait_until(
+        lambda: list(proxy.servers(READERS).values()) == ["ONLINE"] * 2, 20, lambda: proxy.servers(READERS)
+    )
+    with proxy.connect() as first, proxy.connect() as second:
+        for reader in (first, second):  # one on each replica
+            reader.query("START TRANSACTION READ ONLY")
+        cluster.node.api(f"graceful-master-takeover/orders/{new.host}/{new.port}")
+        cluster.wait_until_routed_to(new)
+        assert proxy.servers(READERS)[new.key] == "OFFLINE_SOFT"
+        for reader in (first, second):
+            reader.query("SELECT 1")
+            reader.query("COMMIT")
+    wait_until(lambda: new.key not in proxy.servers(READERS), 20)
+
+
 def test_the_client_and_the_api_list_the_proxysql_servers(cluster: ProxiedCluster) -> None:
     master, _ = cluster.settled()
     first = cluster.proxies[0]

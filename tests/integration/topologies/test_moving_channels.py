@@ -1,4 +1,4 @@
-"""A planned change moves all of an external channel, with the server-wide state that shapes it, or refuses."""
+"""A planned change moves all of an external channel, with its server-wide state, or refuses."""
 
 import re
 

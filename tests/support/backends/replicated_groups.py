@@ -120,7 +120,7 @@ class WatchedGroup:
             lambda: server.query(f"SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{name}'")
         )
         writer = next(other for other in (master, *self.group.servers) if other is not server)
-        with server.connect() as locking:
+        with server.root(60) as locking:
             locking.query(
                 "FLUSH TABLES WITH READ LOCK" if self.kind == "galera" else f"LOCK TABLES {name}.t READ"
             )

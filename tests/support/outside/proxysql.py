@@ -177,9 +177,8 @@ class ProxySQLStandIn:
         def check() -> None:
             rows = f"hostgroup_id = {writers} AND status IN ('ONLINE', 'SHUNNED')"
             best = f"(SELECT MAX(port) FROM runtime_mysql_servers WHERE {rows})"
-            self.sql(
-                f"UPDATE runtime_mysql_servers SET status = IIF(port = {best}, 'ONLINE', 'SHUNNED') WHERE {rows}"
-            )
+            status = f"IIF(port = {best}, 'ONLINE', 'SHUNNED')"
+            self.sql(f"UPDATE runtime_mysql_servers SET status = {status} WHERE {rows}")
 
         hostgroups = ", ".join(str(writers + offset) for offset in range(4))
         self.sql(f"INSERT INTO runtime_mysql_galera_hostgroups VALUES ({hostgroups}, 1)")
