@@ -37,7 +37,9 @@ pytest.register_assert_rewrite(
 )
 
 # The duration of an example depends on the load of the machine, so it must not fail a test.
-hypothesis.settings.register_profile("no deadline", deadline=None)
+hypothesis.settings.register_profile(
+    "no deadline", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
 hypothesis.settings.load_profile("no deadline")
 
 _STAGES = pytest.StashKey[list[Stage]]()

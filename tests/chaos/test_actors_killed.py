@@ -10,7 +10,7 @@ from tests.chaos.actor_helpers import kill
 from tests.support.nodes.node import WatchedCluster
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 
 def test_a_killed_gateway_is_replaced_and_its_first_reply_is_complete(
@@ -50,7 +50,6 @@ def test_a_killed_topology_actor_is_replaced_while_the_gateway_keeps_serving(
     )
 
 
-@pytest.mark.long
 def test_killing_topology_and_gateway_together_never_shows_an_empty_topology(
     watched_cluster: WatchedCluster, state_unchanged: object
 ) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 import pymysql
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -16,6 +17,8 @@ from services.sandbox.binaries import Mysqld
 from tests.support.folders import short_directory
 from tests.support.mysql.gtid_texts import UUIDS, Sample, samples
 from tests.support.mysql.servers import StandaloneServer
+
+pytestmark = pytest.mark.long
 
 A, B, _ = UUIDS
 _ER_MALFORMED_GTID_SET_SPECIFICATION = 1772

@@ -23,6 +23,8 @@ _PREPARE = ROOT / "tests" / "runner" / "prepare"
 _PROGRESS = ROOT / "build" / "test-progress"
 # Tests often wait, so two cores can serve three workers. More only delay the servers and nodes.
 _PARALLEL = ("--numprocesses", "3", "--dist", "loadfile", "--no-loadscope-reorder")
+# The tests that run alone leave about one core idle, which the default part gives to those that only compute.
+_BESIDE_ALONE = ("--numprocesses", "2", "--dist", "loadfile", "--no-loadscope-reorder", "--fill-idle-time")
 _INTERRUPTED = 130
 
 
@@ -83,9 +85,13 @@ def _run_part(part: Part, pytest_arguments: list[str]) -> bool:
     """Run the part's tests in parallel, and then those that need the machine to themselves."""
     progress = ("-p", "tests.runner.progress", f"--progress={_PROGRESS / part.name}")
     targets = [str(path.relative_to(ROOT)) for path in part.targets()]
+    last, last_options = ("(alone or computing)", _BESIDE_ALONE) if part is DEFAULT else ("alone", ())
     statuses = [
         run_supervised([*_PYTEST, *progress, *targets, "-m", marks, *options, *pytest_arguments])
-        for marks, options in ((f"{part.marks} and not alone", _PARALLEL), (f"{part.marks} and alone", ()))
+        for marks, options in (
+            (f"{part.marks} and not {last}", _PARALLEL),
+            (f"{part.marks} and {last}", last_options),
+        )
     ]
     return all(status in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED) for status in statuses)
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import gc
+import os
 import re
 from functools import cache
 from itertools import groupby
 
 import pytest
 
+from tests.runner.selection import COMPUTING_FOLDERS
 from tests.support.paths import ROOT
 
 _FILES_SHARING_A_NODE = (
@@ -20,6 +22,7 @@ _FILES_SHARING_A_NODE = (
 
 
 _SLOW_FOLDERS = ("tests/integration/", "tests/simulation/")
+_BACKGROUND_NICENESS = 10
 _SHARED_FIXTURE = re.compile(r"scope=|settled_cluster|watched_cluster")
 
 
@@ -45,6 +48,8 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
 
     class ByGroup(LoadFileScheduling):
         def _split_scope(self, nodeid: str) -> str:
+            if config.getoption("--fill-idle-time"):
+                return "computing" if nodeid.startswith(COMPUTING_FOLDERS) else "alone"
             return _group_of(nodeid.partition("::")[0]) or nodeid
 
     return ByGroup(config, log)
@@ -52,6 +57,16 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--reverse", action="store_true", help="run the tests of each file from last to first")
+    parser.addoption(
+        "--fill-idle-time",
+        action="store_true",
+        help="with two workers: run the computing tests in one, at a low priority, and the rest in the other",
+    )
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.config.getoption("--fill-idle-time") and item.get_closest_marker("computing"):
+        os.setpriority(os.PRIO_PROCESS, 0, max(_BACKGROUND_NICENESS, os.getpriority(os.PRIO_PROCESS, 0)))
 
 
 @pytest.hookimpl(trylast=True)

@@ -1,4 +1,4 @@
-"""A pytest plugin for the marks that select tests: ``essential`` and ``real_servers``."""
+"""A pytest plugin for the marks that select tests: ``essential``, ``real_servers`` and ``computing``."""
 
 from __future__ import annotations
 
@@ -9,6 +9,13 @@ import pytest
 
 # The last three request their server only when they run, so pytest does not list it as a dependency.
 _SERVER_FIXTURES = frozenset({"mysqld", "mariadbd", "server_binary", "make_each_topology", "make_cluster"})
+COMPUTING_FOLDERS = (
+    "tests/simulation/",
+    "tests/unit/analysis/",
+    "tests/unit/planning/",
+    "tests/unit/trials/",
+)
+"""Their tests read no real clock, so they can run at a low priority."""
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m is evaluated
@@ -17,6 +24,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         case = item.name.partition("[")[2].removesuffix("]")
         if any(case in mark.args for mark in item.iter_markers("essential_cases")):
             item.add_marker("essential")
+        if item.nodeid.startswith(COMPUTING_FOLDERS):
+            item.add_marker("computing")
         if _SERVER_FIXTURES & set(getattr(item, "fixturenames", ())) or {"mysql", "mariadb"} & set(
             case.split("-")
         ):

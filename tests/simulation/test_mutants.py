@@ -49,7 +49,12 @@ def test_the_real_core_passes_each_schedule(schedule: Schedule) -> None:
 
 
 @pytest.mark.parametrize(
-    "mutant", [mutants.ForgetsLog, mutants.CommitsBeforeComparingLogs, mutants.LeaseFromReceipt]
+    "mutant",
+    [
+        mutants.ForgetsLog,
+        mutants.CommitsBeforeComparingLogs,
+        pytest.param(mutants.LeaseFromReceipt, marks=pytest.mark.long),
+    ],
 )
 def test_a_mutant_is_caught_by_random_faults_within_400_seeds(mutant: type[Raft]) -> None:
     for seed in range(400):

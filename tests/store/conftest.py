@@ -1,6 +1,6 @@
 """The ``store`` and ``backend`` fixtures run a test on SQLite, MySQL, MariaDB and under NDB's rules.
 
-A module that tests only one backend overrides ``backend``.
+The last two need ``--long``. A module that tests only one backend overrides ``backend``.
 """
 
 from __future__ import annotations

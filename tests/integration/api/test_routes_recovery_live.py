@@ -22,6 +22,8 @@ from tests.support.nodes.node import WatchedCluster, key_of, keys_of, run_watche
 from tests.support.outside.orchestrator_shapes import field_names, shape_mismatches
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def settled_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:

@@ -36,6 +36,8 @@ from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until_async
 
+pytestmark = pytest.mark.long
+
 LIMIT = 1.0
 SLACK = 1.0
 
@@ -81,7 +83,6 @@ async def test_the_store_reconnects_after_a_server_restart(server: StandaloneSer
     assert store.database.last_error == ""
 
 
-@pytest.mark.long
 async def test_a_server_that_is_down_fails_every_call_at_once(server: StandaloneServer, store: Store) -> None:
     server.kill()
     for call in (store.database.read(lambda c: None), store.database.write(write)):
@@ -98,7 +99,6 @@ async def test_a_server_that_is_down_fails_every_call_at_once(server: Standalone
     assert store.database.last_error == ""
 
 
-@pytest.mark.long
 async def test_calls_to_a_hung_server_time_out_and_are_not_executed_later(
     server: StandaloneServer, store: Store
 ) -> None:
@@ -153,7 +153,6 @@ async def test_a_write_is_retried_after_a_deadlock(server: StandaloneServer, sto
     assert (await setting_names(store))[:2] == ["a", "b"]
 
 
-@pytest.mark.long
 async def test_a_write_blocked_by_a_long_transaction_raises_store_busy(
     server: StandaloneServer, store: Store
 ) -> None:
@@ -166,7 +165,6 @@ async def test_a_write_blocked_by_a_long_transaction_raises_store_busy(
     await store.database.write(write)
 
 
-@pytest.mark.long
 async def test_a_process_paused_in_a_write_blocks_other_writers_only_briefly(
     server: StandaloneServer, store: Store
 ) -> None:
@@ -190,7 +188,6 @@ async def test_a_process_paused_in_a_write_blocks_other_writers_only_briefly(
 
 
 @pytest.mark.parametrize("rejects", [False, True])
-@pytest.mark.long
 async def test_a_read_only_server_rejects_writes_but_serves_reads(
     server: StandaloneServer, rejects: bool
 ) -> None:
@@ -273,7 +270,6 @@ async def test_no_schema_is_created_if_opened_read_only_or_told_to_skip_updates(
     assert server.query("SHOW TABLES FROM orchestray") == []
 
 
-@pytest.mark.long
 async def test_no_statement_reads_the_server_clock(server: StandaloneServer, store: Store) -> None:
     """A clock that jumps, or differs between servers, therefore has no effect."""
     start_general_log(server)
@@ -292,7 +288,6 @@ async def test_no_statement_reads_the_server_clock(server: StandaloneServer, sto
     assert [text for text in statements if clock_function.search(text)] == []
 
 
-@pytest.mark.long
 async def test_the_store_connects_over_tls_and_explains_tls_errors(stage: Stage) -> None:
     server = stage.server()  # its certificates are generated at its first start
     ca = str(server.data_directory / "ca.pem")

@@ -19,6 +19,8 @@ from tests.support.nodes.node import http_get
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 NAMES = ("actors", "api", "services")
 
 
@@ -69,7 +71,6 @@ def _python(home: Path, *words: str) -> str:
     return done.stdout
 
 
-@pytest.mark.long
 def test_a_node_runs_beside_another_program(with_other_program: Path, make_node: MakeNode) -> None:
     node = make_node(program=(str(with_other_program / "bin" / "orchestray"),)).start()
     wait_until(lambda: node.leads, 20)

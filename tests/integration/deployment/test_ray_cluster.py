@@ -209,7 +209,6 @@ def test_the_death_of_a_worker_moves_its_probes(deployment: Deployment) -> None:
     wait_until(lambda: worker_get(deployment, "leader-check") == (200, "OK"), 30)
 
 
-@pytest.mark.essential_cases("gcs_server")
 @pytest.mark.parametrize("victim", ["gcs_server", "ray start"])
 @pytest.mark.long
 def test_a_killed_head_restarts_with_its_actors(deployment: Deployment, victim: str) -> None:

@@ -299,6 +299,7 @@ def _check_shutdown_on_sigterm(read_only_node: Node) -> None:
     assert lease_of(read_only_node)[0] == ""
 
 
+@pytest.mark.long
 def test_a_node_starts_reloads_on_sighup_and_stops_on_sigterm(
     read_only_node: Node, make_node: MakeNode
 ) -> None:

@@ -43,6 +43,8 @@ from tests.support.mysql.servers import connect
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until, wait_until_async
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
@@ -111,7 +113,6 @@ def lock_holders(harness: RecoveryHarness) -> list[int | None]:
     return [server.query(asked)[0]["holder"] for server in harness.replicas]
 
 
-@pytest.mark.long
 async def test_a_recovery_reuses_connections_opened_while_the_master_was_suspect(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
@@ -129,7 +130,6 @@ async def test_a_recovery_reuses_connections_opened_while_the_master_was_suspect
     assert harness.writable() == [harness.server(promoted)]
 
 
-@pytest.mark.long
 async def test_prepared_connections_are_closed_if_no_recovery_follows(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
@@ -258,7 +258,6 @@ async def test_a_promotion_blocks_the_next_automatic_recovery(
     assert harness.state() == before
 
 
-@pytest.mark.long
 async def test_a_finished_recovery_is_not_undone_from_a_stale_list_of_open_recoveries(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
@@ -328,7 +327,6 @@ async def test_a_newer_term_in_the_store_cancels_the_recovery(
     assert harness.writable() == [harness.server(promoted)]
 
 
-@pytest.mark.long
 async def test_a_recovery_completes_if_the_recorded_master_changed_after_the_promotion(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
@@ -358,7 +356,6 @@ async def test_a_recovery_completes_if_the_recorded_master_changed_after_the_pro
 
 
 @pytest.mark.parametrize("outcome", CheckOutcome)
-@pytest.mark.long
 async def test_a_new_term_delays_promotion_if_a_server_neither_responds_nor_refuses(
     harness: RecoveryHarness, nodes: list[CoordinatorNode], outcome: CheckOutcome
 ) -> None:
@@ -377,7 +374,6 @@ async def test_a_new_term_delays_promotion_if_a_server_neither_responds_nor_refu
         assert time.monotonic() - began > 1.1
 
 
-@pytest.mark.long
 async def test_a_new_term_waits_longer_if_the_previous_term_has_not_expired(
     nodes: list[CoordinatorNode],
 ) -> None:
@@ -394,7 +390,6 @@ async def test_a_new_term_waits_longer_if_the_previous_term_has_not_expired(
 # Refused failovers (rule 3)
 
 
-@pytest.mark.long
 async def test_a_refused_failover_is_recorded_and_does_not_block_the_next_attempt(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
@@ -418,7 +413,6 @@ async def test_a_refused_failover_is_recorded_and_does_not_block_the_next_attemp
     assert harness.writable() == [harness.server(promoted)]
 
 
-@pytest.mark.long
 async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
@@ -442,7 +436,6 @@ async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
     assert len(harness.writable()) == 1
 
 
-@pytest.mark.long
 async def test_without_lossless_semi_sync_a_hung_replica_is_tried_only_once_before_promotion(
     harness: RecoveryHarness, nodes: list[CoordinatorNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -472,7 +465,6 @@ async def test_without_lossless_semi_sync_a_hung_replica_is_tried_only_once_befo
     )
 
 
-@pytest.mark.long
 async def test_no_automatic_recovery_begins_while_recoveries_are_disabled(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:

@@ -25,6 +25,8 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.servers import connect
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 _KILLING = "SELECT 1 FROM information_schema.processlist WHERE STATE LIKE 'Killing %'"
 
 
@@ -112,7 +114,6 @@ async def test_a_hung_master_is_replaced_while_all_io_threads_still_appear_conne
     harness.assert_sound(outcome, rows=(1,))
 
 
-@pytest.mark.long
 async def test_io_threads_that_hang_while_connecting_are_stopped_and_repointed(
     harness: RecoveryHarness,
 ) -> None:
@@ -129,7 +130,6 @@ async def test_io_threads_that_hang_while_connecting_are_stopped_and_repointed(
     )
 
 
-@pytest.mark.long
 async def test_an_aborted_recovery_restarts_all_io_threads(harness: RecoveryHarness) -> None:
     """This includes IO threads whose STOP has not returned yet."""
     hang_master(harness)
@@ -251,7 +251,6 @@ async def test_a_master_that_resumes_after_the_promotion_acknowledges_no_writes(
     assert clients[0].wait_for_result() != "acknowledged"
 
 
-@pytest.mark.long
 async def test_the_next_term_rolls_back_io_thread_stops_that_a_dead_leader_left_pending(
     harness: RecoveryHarness,
 ) -> None:

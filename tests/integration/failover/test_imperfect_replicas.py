@@ -32,6 +32,8 @@ from tests.support.mysql.replica_setup import (
 from tests.support.mysql.server_state import replicates_from
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 FORCED = PromotionPolicy(forced=True)
 
 

@@ -16,6 +16,8 @@ from services.recovery.failover.outlook import simulate_master_failure
 from tests.support.changes.operation_runner import operation_runner
 from tests.support.mysql.replica_setup import dialect, reconfigure, replicate
 
+pytestmark = pytest.mark.long
+
 TAKEOVERS = ("graceful-master-takeover-auto", "force-master-failover")
 BASE = {
     "DetectDataCenterQuery": "SELECT @@port",
@@ -138,7 +140,6 @@ async def test_a_promotion_setting_refuses_every_kind_of_promotion(make_cluster,
             assert [await recover(node)] == [server.key for server in harness.writable()]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("scope", ["", "*"], ids=["global", "per cluster"])
 async def test_disabling_apply_promotion_affects_failovers_but_not_takeovers(make_cluster, tmp_path, scope):
     harness = make_cluster(replicas=1)

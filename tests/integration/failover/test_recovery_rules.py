@@ -30,6 +30,8 @@ from tests.support.mysql.server_state import replicates_from, state_of
 from tests.support.mysql.servers import connect
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 _UNINSTALL_SEMI_SYNC_SOURCE = (
     "SET GLOBAL super_read_only = 0",
     "UNINSTALL PLUGIN rpl_semi_sync_source",
@@ -103,7 +105,6 @@ async def test_failover_is_refused_if_the_only_copy_of_a_transaction_cannot_be_a
     assert all(5 not in harness.rows(server) for server in others)
 
 
-@pytest.mark.long
 async def test_repointing_does_not_discard_a_relay_log_that_is_ahead_of_the_new_source(
     harness: RecoveryHarness,
 ) -> None:
@@ -147,7 +148,6 @@ async def test_a_replica_with_errant_transactions_is_repointed_instead_of_promot
 # Unreachable replicas (rule 3)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("how", ["hangs", "is down"])
 async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_lost(
     harness: RecoveryHarness, how: str
@@ -175,7 +175,6 @@ async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_
     assert gone not in harness.writable()
 
 
-@pytest.mark.long
 async def test_a_replica_that_dies_after_its_io_thread_was_stopped_is_reported_as_lost(
     harness: RecoveryHarness,
 ) -> None:
@@ -217,7 +216,6 @@ async def test_a_recovery_stops_when_its_mandate_expires_and_the_next_term_rolls
     assert harness.state() == before, "the next term rolls back the changes"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("was_seen_stopped", [False, True])
 async def test_failover_is_refused_if_a_replica_was_promoted_manually(
     harness: RecoveryHarness, was_seen_stopped: bool
@@ -309,7 +307,6 @@ async def test_no_replica_is_repointed_before_the_candidate_is_writable(harness:
 # Semi-sync on the new master (rule 11)
 
 
-@pytest.mark.long
 async def test_a_candidate_without_the_semi_sync_plugin_is_replaced_by_the_next(
     harness: RecoveryHarness,
 ) -> None:
@@ -363,7 +360,6 @@ async def test_writes_do_not_hang_after_the_only_semi_sync_replica_is_promoted(
 # The old master is rechecked (rule 12)
 
 
-@pytest.mark.long
 async def test_an_old_master_that_returns_without_extra_transactions_is_fenced(
     harness: RecoveryHarness,
 ) -> None:
@@ -463,7 +459,6 @@ def tree(mysqld: Mysqld) -> Iterator[ReusableTopology]:
     tree.stop()
 
 
-@pytest.mark.long
 async def test_a_repointed_intermediate_master_keeps_its_replica(tree: ReusableTopology) -> None:
     harness = RecoveryHarness(tree.topology())
     harness.create_table()

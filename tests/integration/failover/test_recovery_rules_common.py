@@ -26,6 +26,8 @@ from tests.support.mysql.server_state import has_executed, state_of
 from tests.support.mysql.servers import connect
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 _LONG_ON_MARIADB = pytest.mark.parametrize(
     "harness", ["mysql", pytest.param("mariadb", marks=pytest.mark.long)], indirect=True
 )
@@ -91,7 +93,6 @@ async def test_the_candidate_first_catches_up_from_a_replica_that_may_not_be_pro
     harness.assert_sound(outcome, rows=(1, 2, 3))
 
 
-@pytest.mark.long
 @_LONG_ON_MARIADB
 async def test_the_most_advanced_replica_is_promoted(harness: RecoveryHarness) -> None:
     ahead = harness.replicas[2]
@@ -136,7 +137,6 @@ async def test_failover_is_refused_if_a_semi_sync_replica_is_unreachable(
 # Terms (rule 6)
 
 
-@pytest.mark.long
 @_LONG_ON_MARIADB
 async def test_a_newer_term_cancels_the_recovery_before_the_candidate_is_writable(
     harness: RecoveryHarness,

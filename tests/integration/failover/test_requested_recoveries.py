@@ -31,6 +31,8 @@ from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.reusable_topology import ReusableTopology
 from tests.support.waiting import wait_until_async
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
@@ -63,7 +65,6 @@ async def record_cluster(node: CoordinatorNode) -> None:
 # While another recovery is running
 
 
-@pytest.mark.long
 async def test_a_request_that_joins_a_recovery_fails_if_another_candidate_is_promoted(
     harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
@@ -94,7 +95,6 @@ async def force(node: CoordinatorNode, view: ClusterView) -> InstanceKey:
     return (await replace_dead_master(request, view, node.coordinator)).plan.successor
 
 
-@pytest.mark.long
 async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
     harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:
@@ -114,7 +114,6 @@ async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
     assert (recovery.is_successful, recovery.lost_replicas) == (True, (locked.key,))
 
 
-@pytest.mark.long
 async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
     harness: RecoveryHarness, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -228,7 +227,6 @@ async def view_without_master_history(
     return changed(replace(view, instances=instances, cluster=replace(view.cluster, id="")))
 
 
-@pytest.mark.long
 async def test_a_never_seen_master_is_recovered_after_a_wait_to_discover_its_replicas(
     harness: RecoveryHarness, node: CoordinatorNode
 ) -> None:

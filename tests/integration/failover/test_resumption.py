@@ -85,13 +85,13 @@ def test_an_uninterrupted_recovery_makes_no_more_writes_than_these_tests_cover(
     assert idle["messages"] == []
 
 
-@pytest.mark.essential_cases("in the freeze", "writable, not journalled yet", "in a re-pointing")
+@pytest.mark.essential_cases("writable, not journalled yet")
 @pytest.mark.parametrize(
     ("ends_at", "when"),
     [
         pytest.param("write:1", "before", id="registered, nothing done", marks=pytest.mark.long),
         pytest.param("write:1", "after", id="before the freeze", marks=pytest.mark.long),
-        pytest.param("statement:STOP REPLICA IO_THREAD", "after", id="in the freeze"),
+        pytest.param("statement:STOP REPLICA IO_THREAD", "after", id="in the freeze", marks=pytest.mark.long),
         pytest.param(
             "statement:START REPLICA SQL_THREAD", "after", id="while it drains", marks=pytest.mark.long
         ),
@@ -99,7 +99,9 @@ def test_an_uninterrupted_recovery_makes_no_more_writes_than_these_tests_cover(
             "statement:SET GLOBAL read_only", "before", id="before writable", marks=pytest.mark.long
         ),
         pytest.param("statement:SET GLOBAL read_only", "after", id="writable, not journalled yet"),
-        pytest.param("statement:CHANGE REPLICATION SOURCE", "after", id="in a re-pointing"),
+        pytest.param(
+            "statement:CHANGE REPLICATION SOURCE", "after", id="in a re-pointing", marks=pytest.mark.long
+        ),
     ],
 )
 def test_the_next_leader_finishes_a_recovery_interrupted_in_any_stage(

@@ -19,6 +19,8 @@ from tests.support.mysql.reusable_topology import ReusableTopology
 from tests.support.mysql.server_state import replicates_from
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 NAME = "localhost"
 UNREACHABLE_HOST = "127.0.0.77"
 """No server listens on this address."""

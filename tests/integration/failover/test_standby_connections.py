@@ -13,6 +13,8 @@ from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.mysql.server_state import replicates_from
 from tests.support.waiting import wait_until_async
 
+pytestmark = pytest.mark.long
+
 
 class FixedMandate:
     setup, term, holder = "standby", 1, "a"

@@ -36,6 +36,8 @@ from tests.support.mysql.servers import connect
 from tests.support.nodes.live_node import LiveNode, live_node
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
@@ -226,7 +228,6 @@ def _replicate_through(harness: RecoveryHarness, key: InstanceKey) -> None:
     wait_until(lambda: harness.master.status("Rpl_semi_sync_source_clients") == "2")
 
 
-@pytest.mark.long
 async def test_a_deposed_master_with_a_lost_replica_is_not_failed_over_again(
     make_topology: MakeTopology, tmp_path: Path
 ) -> None:
@@ -262,7 +263,6 @@ async def test_a_deposed_master_with_a_lost_replica_is_not_failed_over_again(
         assert harness.writable() == [promoted]
 
 
-@pytest.mark.long
 async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(
     harness: RecoveryHarness, tmp_path: Path
 ) -> None:

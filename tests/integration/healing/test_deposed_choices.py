@@ -19,6 +19,8 @@ from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import LiveNode, live_node
 
+pytestmark = pytest.mark.long
+
 
 async def _resolve_errant_gtids(name: str, node: LiveNode, old: MySQLServer) -> None:
     request = OperationRequest(name=name, key=old.key, by="ann")

@@ -12,10 +12,9 @@ from tests.support.hosts.promises import check_speed
 from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.paths import ROOT
 
-long = pytest.mark.long
+pytestmark = pytest.mark.long
 
 
-@long
 def test_semi_sync_settings_are_applied_restored_and_otherwise_left_alone(server_binary):
     with self_healing_cluster(server_binary, 3) as cluster:
         master, first, second, delayed = cluster.servers
@@ -60,7 +59,6 @@ def test_semi_sync_settings_are_applied_restored_and_otherwise_left_alone(server
         cluster.assert_no_data_loss()
 
 
-@long
 def test_a_restarted_master_is_made_writable_but_read_only_set_by_a_dba_is_kept(server_binary):
     with self_healing_cluster(server_binary) as cluster:
         for replica in cluster.topology.replicas:
@@ -82,7 +80,6 @@ def test_a_restarted_master_is_made_writable_but_read_only_set_by_a_dba_is_kept(
         cluster.assert_no_data_loss()
 
 
-@long
 @pytest.mark.alone
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_a_pair_continues_without_its_replica_and_is_protected_again(server_binary, fault):
@@ -102,7 +99,6 @@ def test_a_pair_continues_without_its_replica_and_is_protected_again(server_bina
         cluster.assert_no_data_loss()
 
 
-@long
 def test_an_unprotected_master_is_not_replaced_even_by_the_next_leader(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
@@ -121,7 +117,6 @@ def test_an_unprotected_master_is_not_replaced_even_by_the_next_leader(server_bi
         cluster.assert_no_data_loss()
 
 
-@long
 def test_a_pair_blocks_writes_by_default_until_its_replica_returns(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
@@ -136,7 +131,6 @@ def test_a_pair_blocks_writes_by_default_until_its_replica_returns(server_binary
         cluster.assert_no_data_loss()
 
 
-@long
 def test_the_survivor_of_a_pair_takes_writes_alone_and_the_old_master_rejoins(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
@@ -149,7 +143,6 @@ def test_the_survivor_of_a_pair_takes_writes_alone_and_the_old_master_rejoins(se
         cluster.assert_no_data_loss()
 
 
-@long
 def test_the_blocked_survivor_of_a_pair_is_the_donor_and_commits_again(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
@@ -164,7 +157,6 @@ def test_the_blocked_survivor_of_a_pair_is_the_donor_and_commits_again(server_bi
         cluster.assert_no_data_loss()
 
 
-@long
 def test_a_replica_and_a_master_that_died_in_turn_both_rejoin(server_binary):
     with self_healing_cluster(server_binary, 3) as cluster:
         master, lost, *others = cluster.servers
@@ -183,7 +175,6 @@ def test_a_replica_and_a_master_that_died_in_turn_both_rejoin(server_binary):
         cluster.assert_no_data_loss()
 
 
-@long
 def test_failover_is_refused_if_the_master_and_a_semi_sync_replica_die_together(server_binary):
     with self_healing_cluster(server_binary, 2) as cluster:
         master, dead, left = cluster.servers
@@ -194,7 +185,6 @@ def test_failover_is_refused_if_the_master_and_a_semi_sync_replica_die_together(
         assert left.variable("read_only") == "1"
 
 
-@long
 @pytest.mark.parametrize(
     ("zones", "lost_before", "last"),
     [("abc", "", "block"), ("aabbcc", "", "block"), ("aabbcc", "c", "block"), ("aabb", "", "continue")],
@@ -224,7 +214,6 @@ def test_cross_zone_policy_survives_the_loss_of_a_zone(server_binary, zones, los
         cluster.assert_no_data_loss()
 
 
-@long
 def test_the_semi_sync_wait_count_follows_the_number_of_running_replicas(mysqld):
     count = "rpl_semi_sync_source_wait_for_replica_count"
     with self_healing_cluster(mysqld, 3, options={count: "2"}) as cluster:
@@ -245,7 +234,6 @@ def test_the_semi_sync_wait_count_follows_the_number_of_running_replicas(mysqld)
         cluster.assert_no_data_loss()
 
 
-@long
 @pytest.mark.parametrize("why", ["no replica outside data center a", "lacks the semi-sync plugins"])
 def test_an_unsatisfiable_policy_is_reported_and_does_not_block_writes(mysqld, why):
     with self_healing_cluster(
@@ -267,7 +255,6 @@ def _receive_without_acknowledging(cluster, replica):
     assert cluster.writers.are_blocked_for(2)
 
 
-@long
 def test_commits_that_a_replica_received_without_acknowledging_them_are_released(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
@@ -280,7 +267,6 @@ def test_commits_that_a_replica_received_without_acknowledging_them_are_released
         cluster.assert_no_data_loss()
 
 
-@long
 def test_without_a_policy_a_finding_names_the_command_that_releases_stuck_commits(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
@@ -311,7 +297,6 @@ def test_the_advised_command_unblocks_a_replica_with_source_side_semi_sync(maria
         cluster.assert_no_data_loss()
 
 
-@long
 def test_the_recommended_setup_works_as_documented(server_binary):
     """All servers restart with the documented option file, and nothing else is configured."""
     page = (ROOT / "docs" / "servers.md").read_text(encoding="utf-8")
@@ -338,7 +323,6 @@ def test_the_recommended_setup_works_as_documented(server_binary):
         cluster.assert_no_data_loss()
 
 
-@long
 def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
@@ -362,7 +346,6 @@ def test_restart_replica_reconnects_a_waiting_replica_and_keeps_its_relay_log(se
         cluster.until(lambda: cluster.source_of(replica))
 
 
-@pytest.mark.long
 def test_a_replica_that_was_restarting_when_its_master_died_is_promoted(mariadbd):
     """The replica is back while the sessions that were opened in advance still hold its connection error."""
     with self_healing_cluster(mariadbd, 1) as cluster:

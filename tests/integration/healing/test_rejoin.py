@@ -16,6 +16,8 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import live_node
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 FLAVOURS = pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
 
 
@@ -86,7 +88,6 @@ async def test_an_old_master_with_an_errant_transaction_is_only_reported(
         assert harness.writable() == [new]
 
 
-@pytest.mark.long
 async def test_the_report_policy_names_the_rejoin_command_instead_of_running_it(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
@@ -105,7 +106,6 @@ async def test_the_report_policy_names_the_rejoin_command_instead_of_running_it(
         await node.until(lambda: node.messages_containing("it is no longer deposed"))
 
 
-@pytest.mark.long
 async def test_no_automatic_rejoin_while_recoveries_are_disabled(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from services.model.instance import CheckOutcome, Observation
 from services.mysql.connection import Login
 from services.mysql.poll_queries import PollQuery, Topic
@@ -9,6 +11,8 @@ from services.mysql.watcher import Watcher, WatchPolicy
 from tests.conftest import MakeTopology
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until_async
+
+pytestmark = pytest.mark.long
 
 
 async def test_a_hanging_poll_is_reported_as_a_failed_check(

@@ -23,6 +23,8 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import CLUSTER, live_node
 from tests.support.waiting import wait_until, wait_until_async
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:

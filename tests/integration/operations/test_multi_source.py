@@ -25,6 +25,8 @@ from tests.support.changes.replica_moves import Moves
 from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 OTHER_CHANNEL = "aside".ljust(64, "_")
 """The name has the maximum length, so that SHOW PROCESSLIST truncates statements that contain it."""
 _CHANGING = re.compile(r"\*/ (STOP|START|CHANGE|RESET) ")
@@ -155,7 +157,6 @@ async def test_failover_repoints_the_managed_channel_and_leaves_the_other_channe
     _assert_other_channel_untouched(cluster, before)
 
 
-@pytest.mark.long
 async def test_relocate_changes_only_the_managed_channel(cluster: MultiSourceCluster) -> None:
     moves = Moves(cluster.harness.topology)
     start_general_log(cluster.replica)
@@ -169,7 +170,6 @@ async def test_relocate_changes_only_the_managed_channel(cluster: MultiSourceClu
     _assert_other_channel_untouched(cluster, before)
 
 
-@pytest.mark.long
 async def test_the_managed_channel_is_restored_if_no_replica_is_promoted(cluster: MultiSourceCluster) -> None:
     harness = cluster.harness
     harness.write(1)
@@ -189,7 +189,6 @@ async def test_the_managed_channel_is_restored_if_no_replica_is_promoted(cluster
     _assert_other_channel_untouched(cluster, dump_threads)
 
 
-@pytest.mark.long
 async def test_a_later_term_restores_the_managed_channel_after_an_interrupted_failover(
     cluster: MultiSourceCluster,
 ) -> None:
@@ -207,7 +206,6 @@ async def test_a_later_term_restores_the_managed_channel_after_an_interrupted_fa
     _assert_other_channel_untouched(cluster, dump_threads)
 
 
-@pytest.mark.long
 async def test_a_rollback_does_not_restore_a_channel_that_was_removed_meanwhile(
     cluster: MultiSourceCluster,
 ) -> None:
@@ -229,7 +227,6 @@ async def test_a_rollback_does_not_restore_a_channel_that_was_removed_meanwhile(
 
 
 @pytest.mark.parametrize("cluster", ["mysql"], indirect=True)  # MariaDB stops too quickly to be observed
-@pytest.mark.long
 async def test_a_pending_stop_of_the_other_channel_is_not_attributed_to_the_managed_channel(
     cluster: MultiSourceCluster,
 ) -> None:
@@ -262,7 +259,6 @@ async def test_a_pending_stop_of_the_other_channel_is_not_attributed_to_the_mana
 
 
 @pytest.mark.parametrize("cluster", ["mysql", "mariadb"], indirect=True)
-@pytest.mark.long
 async def test_replica_operations_affect_only_the_managed_channel(cluster: MultiSourceCluster) -> None:
     harness, replica = cluster.harness, cluster.replica
     harness.write(1)

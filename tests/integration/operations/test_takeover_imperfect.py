@@ -27,6 +27,8 @@ from tests.support.mysql.servers import connect
 from tests.support.mysql.writing_client import writing
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 TAKEOVER = "graceful-master-takeover-auto"
 
 
@@ -98,7 +100,6 @@ async def test_a_demoted_co_master_gets_semi_sync_unless_the_takeover_is_rolled_
         assert_commits(client, new)
 
 
-@pytest.mark.long
 async def test_a_semi_sync_replica_that_both_masters_need_is_moved_during_the_switch(make_cluster):
     """MariaDB waits for only one replica, so there the needed replica is the old master of a pair."""
     harness = make_cluster(semi_sync="lossless")
@@ -134,7 +135,6 @@ async def test_a_semi_sync_replica_that_both_masters_need_is_moved_during_the_sw
         pytest.param("disable-semi-sync-master", 4, marks=pytest.mark.long),
     ],
 )
-@pytest.mark.long
 async def test_semi_sync_commands_release_waiting_commits(make_cluster, tmp_path, command, waiting):
     harness = make_cluster(replicas=1, semi_sync="lossless")
     master, replica = harness.topology.servers
@@ -150,7 +150,6 @@ async def test_semi_sync_commands_release_waiting_commits(make_cluster, tmp_path
     assert replicates_from(replica, master) and channel(replica).get("Using_Gtid") == by_gtid
 
 
-@pytest.mark.long
 async def test_a_lagging_candidate_catches_up_before_writes_are_stopped(make_cluster):
     harness = make_cluster(replicas=1, options={"loose-replica-parallel-workers": "1"})
     old, new = harness.topology.servers
@@ -165,7 +164,6 @@ async def test_a_lagging_candidate_catches_up_before_writes_are_stopped(make_clu
         assert_commits(client, new)
 
 
-@pytest.mark.long
 async def test_a_takeover_waits_for_the_rollback_of_a_killed_statement(make_cluster):
     harness = make_cluster(replicas=1)
     rows = ", ".join(f"({row})" for row in range(500))

@@ -20,6 +20,8 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import live_node
 from tests.support.waiting import wait_until, wait_until_async
 
+pytestmark = pytest.mark.long
+
 _HOOK_SETTINGS = (
     "PreGracefulTakeoverProcesses",
     "OnFailureDetectionProcesses",

@@ -37,7 +37,7 @@ async def setup(tmp_path: Path) -> AsyncIterator[RaftMembers]:
         await setup.stop()
 
 
-@pytest.mark.essential
+@pytest.mark.long
 async def test_a_killed_leader_is_replaced_and_nothing_acknowledged_is_lost(setup: RaftMembers) -> None:
     """The median of five times from SIGKILL to a new leader with a lease is at most 1.5 s."""
     took, acknowledged = [], []

@@ -15,6 +15,8 @@ from tests.integration.repairs.repair_steps import SETTINGS, source_names, wait_
 from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 from tests.support.nodes.live_node import live_node
 
+pytestmark = pytest.mark.long
+
 _SPEC = TopologySpec(replicas=2, below_last=2, replica_net_timeout=4)
 
 
@@ -25,7 +27,7 @@ def by_gtid(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
         yield topology
 
 
-@pytest.mark.essential
+@pytest.mark.essential_cases("mariadb")
 async def test_replicas_of_a_dead_intermediate_master_move_to_its_sibling(
     by_gtid: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -63,7 +65,7 @@ async def test_replicas_of_a_dead_intermediate_master_move_to_its_sibling(
         await node.until(lambda: node.promoted_to, 30)
 
 
-@pytest.mark.essential
+@pytest.mark.essential_cases("mariadb")
 async def test_a_master_that_dies_with_an_intermediate_master_is_recovered_first(
     by_gtid: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -99,7 +101,6 @@ def by_position(mysqld: Mysqld) -> Iterator[MySQLTopology]:
         yield topology
 
 
-@pytest.mark.long
 async def test_without_gtid_a_requested_recovery_moves_the_orphans_to_the_master(
     by_position: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -118,7 +119,6 @@ async def test_without_gtid_a_requested_recovery_moves_the_orphans_to_the_master
         moves.assert_sound()
 
 
-@pytest.mark.long
 async def test_without_gtid_a_lagging_orphan_is_reported_as_lost_and_moved_once_it_catches_up(
     by_position: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -142,7 +142,6 @@ async def test_without_gtid_a_lagging_orphan_is_reported_as_lost_and_moved_once_
         moves.assert_sound()
 
 
-@pytest.mark.long
 async def test_an_interrupted_repair_is_resumed_and_completed(by_gtid: MySQLTopology, tmp_path: Path) -> None:
     """The store fails after the replicas are moved, but before that is journalled."""
     moves = Moves.fresh(by_gtid)

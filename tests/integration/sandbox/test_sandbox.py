@@ -19,6 +19,8 @@ from tests.support.mysql.general_log import general_log, start_general_log
 from tests.support.mysql.servers import Stage, StandaloneServer, connect
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 _LOST_CONNECTION = 2013
 
 
@@ -48,7 +50,6 @@ def test_a_topology_replicates_with_gtid(make_topology: MakeTopology) -> None:
     assert len({server.variable("server_uuid") for server in topology.servers}) == 4
 
 
-@pytest.mark.long
 def test_a_killed_server_restarts_with_its_configuration(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=1)
     replica, account = topology.replicas[0], topology.accounts.application
@@ -68,7 +69,6 @@ def test_a_killed_server_restarts_with_its_configuration(make_topology: MakeTopo
     )
 
 
-@pytest.mark.long
 def test_a_paused_server_does_not_reply_and_can_be_resumed_or_stopped(stage: Stage) -> None:
     server = stage.server()
     with server.root(timeout_seconds=0.3) as connection, connection.cursor() as cursor:
@@ -83,7 +83,6 @@ def test_a_paused_server_does_not_reply_and_can_be_resumed_or_stopped(stage: Sta
     assert not server.is_running
 
 
-@pytest.mark.long
 def test_replica_net_timeout_is_set_on_all_servers(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=1, replica_net_timeout=2)
     assert [server.variable("replica_net_timeout") for server in topology.servers] == ["2", "2"]
@@ -98,7 +97,6 @@ def test_impossible_topologies_are_refused(replicas: int, below_last: int) -> No
 # ---- lossless semi-sync
 
 
-@pytest.mark.long
 def test_lossless_semi_sync_blocks_a_commit_until_a_replica_acknowledges(make_topology: MakeTopology) -> None:
     topology = make_topology(replicas=2)
     master = topology.master
@@ -134,7 +132,6 @@ def test_lossless_semi_sync_blocks_a_commit_until_a_replica_acknowledges(make_to
     assert master.status("Rpl_semi_sync_source_status") == "ON"
 
 
-@pytest.mark.long
 def test_the_semi_sync_timeout_is_at_its_maximum(stage: Stage) -> None:
     """The server rejects any larger value, and a commit still waits with this one."""
     topology = stage.topology(TopologySpec(replicas=1, semi_sync="lossless"))
@@ -151,7 +148,6 @@ def test_the_semi_sync_timeout_is_at_its_maximum(stage: Stage) -> None:
 # ---- one server
 
 
-@pytest.mark.long
 def test_a_server_picks_another_port_if_its_port_is_taken(mysqld: Mysqld) -> None:
     server = StandaloneServer(mysqld, short_directory() / "s")
     with socket.socket() as other:
@@ -179,7 +175,6 @@ def test_a_folder_too_long_for_a_socket_is_refused(mysqld: Mysqld, tmp_path: Pat
     assert not folder.exists()
 
 
-@pytest.mark.long
 def test_the_general_log_records_the_connection_and_text_of_a_query(stage: Stage) -> None:
     server = stage.server()
     start_general_log(server)

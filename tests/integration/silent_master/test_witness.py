@@ -30,6 +30,8 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import CLUSTER, LiveNode, live_node
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def shared(mysqld: Mysqld) -> Iterator[ReusableTopology]:
@@ -157,7 +159,6 @@ async def test_a_hang_shorter_than_the_timeouts_changes_nothing(
 SLOW_HEARTBEAT = {"InstanceHeartbeatMilliseconds": 3000}
 
 
-@pytest.mark.long
 async def test_a_master_that_has_all_connections_in_use_is_not_dead(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -194,7 +195,6 @@ def _kill_connections(cursor: DictCursor) -> None:
             cursor.execute(f"KILL {row['id']}")
 
 
-@pytest.mark.long
 async def test_a_master_whose_credentials_were_rotated_is_not_dead(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:
@@ -225,7 +225,6 @@ def _set_passwords(topology: MySQLTopology, orchestray: str, replication: str) -
     )
 
 
-@pytest.mark.long
 async def test_manually_stopped_replicas_are_no_evidence_of_a_dead_master(
     topology: MySQLTopology, tmp_path: Path
 ) -> None:

@@ -6,6 +6,8 @@ import asyncio
 import time
 from pathlib import Path
 
+import pytest
+
 from services.changes.failover.witness_receiver import WitnessVerdict, reconnect, watch
 from services.mysql.session import FencedSession
 from tests.conftest import MakeTopology
@@ -14,6 +16,8 @@ from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.server_state import replicates_from
 from tests.support.nodes.live_node import live_node
+
+pytestmark = pytest.mark.long
 
 
 class SlowProxy(Proxy):

@@ -18,7 +18,7 @@ from tests.support.changes.dba_actions import (
 from tests.support.changes.external_source import PASSWORD, with_external_source
 from tests.support.hosts.promises import check_speed
 
-long = pytest.mark.long
+pytestmark = pytest.mark.long
 
 
 def wait_for_server_with_channel(cluster, source, among):
@@ -32,7 +32,7 @@ def wait_for_server_with_channel(cluster, source, among):
     return server
 
 
-@pytest.mark.parametrize("channel", ["", pytest.param("migration", marks=long)])
+@pytest.mark.parametrize("channel", ["", pytest.param("migration", marks=pytest.mark.long)])
 def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(server_binary, channel):
     with with_external_source(server_binary, channel=channel) as (cluster, source):
         first, second, third = cluster.servers
@@ -55,7 +55,6 @@ def test_the_channel_follows_the_master_through_a_takeover_and_a_failover(server
         assert "ErrantGTID" not in cluster.node.log_text and PASSWORD not in cluster.node.log_text
 
 
-@pytest.mark.long
 def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(mysqld):
     with with_external_source(mysqld, replicas=1, channel="migration") as (cluster, source):
         first, second = cluster.servers
@@ -79,7 +78,6 @@ def test_a_takeover_does_not_wait_for_the_rest_of_a_partly_received_transaction(
         source.await_equal_checksums()
 
 
-@long
 def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(server_binary):
     with with_external_source(server_binary) as (cluster, source):
         cluster.start_node(**source.settings).supervise()
@@ -103,7 +101,6 @@ def test_twenty_failovers_under_load_lose_and_duplicate_no_transaction(server_bi
         check_speed(max(seconds), 0.5)
 
 
-@long
 def test_findings_name_the_missing_filter_setting_and_then_the_missing_credentials(server_binary):
     with with_external_source(server_binary) as (cluster, source):
         master, *replicas = cluster.servers
@@ -120,7 +117,6 @@ def test_findings_name_the_missing_filter_setting_and_then_the_missing_credentia
         assert wait_for_server_with_channel(cluster, source, replicas) is cluster.master()
 
 
-@long
 def test_a_takeover_that_is_rolled_back_restores_the_channel(server_binary):
     with with_external_source(server_binary) as (cluster, source):
         master, candidate, _ = cluster.servers
@@ -142,7 +138,6 @@ def test_a_takeover_that_is_rolled_back_restores_the_channel(server_binary):
         source.await_equal_checksums()
 
 
-@long
 def test_a_standby_stays_read_only_until_it_is_promoted(server_binary):
     with with_external_source(server_binary) as (cluster, source):
         first, second, third = cluster.servers
@@ -174,7 +169,6 @@ def test_a_standby_stays_read_only_until_it_is_promoted(server_binary):
         assert cluster.wait_settled() is master and commit(master)
 
 
-@long
 @pytest.mark.parametrize("is_source_dead", [True, False])
 def test_a_standby_is_promoted_if_its_source_is_dead_or_by_force(server_binary, is_source_dead):
     with with_external_source(server_binary, 1) as (cluster, source):
@@ -199,7 +193,6 @@ def test_a_standby_is_promoted_if_its_source_is_dead_or_by_force(server_binary, 
         assert is_writable(master) and not source.status_on(master)
 
 
-@long
 @pytest.mark.parametrize("is_planned", [True, False])
 def test_a_domain_that_was_loaded_from_a_dump_is_not_applied_again(mariadbd, is_planned):
     with with_external_source(mariadbd) as (cluster, source):
@@ -219,7 +212,6 @@ def test_a_domain_that_was_loaded_from_a_dump_is_not_applied_again(mariadbd, is_
         source.await_equal_checksums()
 
 
-@long
 def test_a_standby_is_not_promoted_while_its_source_replicates(server_binary):
     with with_external_source(server_binary, 1) as (cluster, source):
         master, outside = cluster.servers[0], source.server
@@ -240,7 +232,6 @@ def test_a_standby_is_not_promoted_while_its_source_replicates(server_binary):
         assert not is_writable(master)
 
 
-@long
 def test_the_channel_does_not_block_a_rebuild_from_a_master_without_replicas(server_binary):
     with with_external_source(server_binary, 1) as (cluster, source):
         old, new = cluster.servers
@@ -258,7 +249,6 @@ def test_the_channel_does_not_block_a_rebuild_from_a_master_without_replicas(ser
         cluster.assert_no_data_loss()
 
 
-@long
 def test_the_channel_does_not_wait_for_semi_sync_while_writes_are_held(server_binary):
     with with_external_source(server_binary, 1) as (cluster, source):
         old, new = cluster.servers
@@ -282,7 +272,6 @@ def watched_standby(cluster, source):
     return master
 
 
-@long
 @pytest.mark.parametrize("is_delayed", [True, False])
 def test_a_standby_keeps_its_relay_log_through_refusals_and_the_suggested_commands(server_binary, is_delayed):
     with with_external_source(server_binary, 1) as (cluster, source):
@@ -308,7 +297,6 @@ def test_a_standby_keeps_its_relay_log_through_refusals_and_the_suggested_comman
         assert len(master.query("SELECT id FROM outside.fed")) == 21
 
 
-@long
 def test_a_standby_keeps_applying_when_its_only_replica_restarts(server_binary):
     with with_external_source(server_binary, 1) as (cluster, source):
         master = watched_standby(cluster, source)
@@ -320,7 +308,6 @@ def test_a_standby_keeps_applying_when_its_only_replica_restarts(server_binary):
         assert cluster.is_semi_sync_source(master) and not is_writable(master)
 
 
-@long
 @pytest.mark.parametrize("is_standby", [True, False])
 def test_the_old_master_of_a_pair_rejoins_although_it_has_fetched_more(server_binary, is_standby):
     with with_external_source(server_binary, 1) as (cluster, source):
@@ -339,7 +326,6 @@ def test_the_old_master_of_a_pair_rejoins_although_it_has_fetched_more(server_bi
         cluster.until(lambda: cluster.is_semi_sync_source(new) and is_writable(new) != is_standby)
 
 
-@long
 def test_an_old_standby_keeps_a_relay_log_that_no_other_server_has(server_binary, tmp_path):
     with with_external_source(server_binary) as (cluster, source):
         old, *replicas = cluster.servers
@@ -361,7 +347,6 @@ def test_an_old_standby_keeps_a_relay_log_that_no_other_server_has(server_binary
         assert not any(cluster.source_of(old) == replica.port for replica in replicas)
 
 
-@long
 def test_promoting_an_unprotected_standby_warns(server_binary):
     with with_external_source(server_binary, 1) as (cluster, source):
         master, replica = cluster.servers
@@ -374,7 +359,6 @@ def test_promoting_an_unprotected_standby_warns(server_binary):
         assert "commits without semi-sync" in done.stdout + done.stderr
 
 
-@long
 def test_the_channel_survives_a_successor_that_dies_before_the_channel_is_attached(server_binary):
     with with_external_source(server_binary) as (cluster, source):
         old = cluster.start_node(**source.settings).wait_settled()

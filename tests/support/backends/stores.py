@@ -30,7 +30,11 @@ __all__ = [
 ]
 
 FLAVOURS = ("sqlite", "mysql", "mariadb")
-WITH_NDB_RULES = (*FLAVOURS, "ndb-rules", pytest.param("distant", marks=pytest.mark.long))
+WITH_NDB_RULES = (
+    "sqlite",
+    "mysql",
+    *(pytest.param(kind, marks=pytest.mark.long) for kind in ("mariadb", "ndb-rules", "distant")),
+)
 SERVERS = {"mysql": "mysql_server", "mariadb": "statement_server"}
 """The server fixture for each flavour. MariaDB's uses statement-based logging, to expose unsafe statements.
 """
