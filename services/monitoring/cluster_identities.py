@@ -321,6 +321,9 @@ class ClusterIdentities:
         successor = find_manual_promotion(old, topology) if old is not None else None
         if record is None or old is None or successor is None or successor in self.deposed_keys:
             return
+        cluster = topology.cluster_of(old.key)
+        if cluster is not None and self._inventory.polls.awaiting_first_poll(cluster, topology, topology.now):
+            return  # a replica that is still unpolled may yet turn out to follow the old master
         if topology.instances[successor].is_replica and await self._is_recovering(cluster_id):
             return  # orchestray's own promotions pass through this state
         own = self._find_by_master(successor)

@@ -178,6 +178,7 @@ async def _has_step_message(h: HookedNode, what: str) -> bool:
     return any(what in line for line in await h.step_messages())
 
 
+@pytest.mark.long
 async def test_detection_hooks_run_once_even_if_the_recovery_is_retried(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
@@ -242,6 +243,7 @@ async def test_a_failing_pre_failover_hook_aborts_the_recovery_without_changes(
     assert len(harness.writable()) == 1
 
 
+@pytest.mark.long
 async def test_a_hanging_pre_failover_hook_is_killed_and_aborts_the_recovery(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
@@ -261,6 +263,7 @@ async def test_a_hanging_pre_failover_hook_is_killed_and_aborts_the_recovery(
     wait_until(lambda: not child.exists() or child.read_text().rpartition(")")[2].split()[0] in "ZX", 5)
 
 
+@pytest.mark.long
 async def test_a_master_that_is_back_after_a_long_hook_is_not_replaced(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:
@@ -422,6 +425,7 @@ async def test_a_master_that_returns_during_the_fence_hook_is_set_read_only(
     assert harness.master.variable("super_read_only") == "1"
 
 
+@pytest.mark.long
 async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_block(
     harness: RecoveryHarness, hooked: MakeHookedNode
 ) -> None:

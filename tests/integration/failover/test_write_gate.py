@@ -105,7 +105,6 @@ def test_the_old_master_stays_read_only_after_a_manual_promotion(server_binary):
         cluster.until(lambda: rows <= rows_of(master))
 
 
-@pytest.mark.essential_cases("mariadb-backup")
 @pytest.mark.parametrize("keeps_uuid", [True, False], ids=["snapshot", "backup"])
 def test_a_master_that_returns_from_a_backup_is_replaced(server_binary, keeps_uuid):
     with self_healing_cluster(server_binary) as cluster:

@@ -182,6 +182,7 @@ async def test_replicas_of_a_dead_server_are_regrouped_by_position(position_move
     )
 
 
+@pytest.mark.long
 async def test_a_move_is_rolled_back_if_the_new_source_refuses_the_replica(moves: Moves) -> None:
     """The replica is pointed back at its old source, whether it was moved alone or in a group."""
     await moves("relocate d a")

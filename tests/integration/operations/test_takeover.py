@@ -159,6 +159,7 @@ async def test_a_takeover_is_abandoned_if_setting_read_only_blocks(
     held.__exit__(None, None, None)
 
 
+@pytest.mark.long
 async def test_a_blocking_statement_is_reported_before_writes_stop(
     harness: RecoveryHarness, client: WritingClient
 ) -> None:

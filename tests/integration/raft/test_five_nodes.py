@@ -16,7 +16,10 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
-    with RaftNodes.started(mysqld, size=5) as setup:
+    with RaftNodes.configured(mysqld, size=5) as setup:
+        for node in setup.nodes:
+            node.configure(ProbeActorsMax=1)  # ten fewer processes
+        setup.start()
         yield setup
 
 

@@ -260,6 +260,29 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
 
 
+@pytest.mark.parametrize("has_stayed", [True, False], ids=["replica stayed", "replica moved"])
+async def test_a_manual_promotion_is_not_inferred_before_the_old_masters_replica_is_polled(
+    node: StoreSyncNode, has_stayed: bool
+) -> None:
+    members = (Member(key=OLD, role=Role.MASTER), Member(key=NEW), Member(key=OTHER))
+    await node.store.clusters.create(ClusterRecord(id=CLUSTER, master_key=OLD))
+    await store_instances(node.store, master(OLD), replica(NEW), replica(OTHER))
+    await node.store_sync.load()
+    node.inventory.memberships.adopt(
+        CLUSTER, Membership(master=OLD, members=members, writes=WriteState.WRITABLE)
+    )
+
+    async def poll(now: float, *servers: Instance) -> None:
+        observe(node.inventory, *servers, now=now)
+        node.inventory.findings(now)
+        await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
+
+    await poll(1.0, master(NEW), replace(master(OLD), read_only=True, started_at=5000))
+    assert await node.deposed() == []
+    await poll(1.2, replica(OTHER, of=OLD if has_stayed else NEW))
+    assert await node.deposed() == ([] if has_stayed else [OLD])
+
+
 @pytest.mark.parametrize(("old", "detached"), [(OLD, OTHER), (OTHER, OLD)], ids=str)
 async def test_a_manual_switch_keeps_its_cluster_if_a_detached_replica_follows_too(
     node: StoreSyncNode,
