@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import os
 import re
 from functools import cache
 from itertools import groupby
@@ -22,7 +21,6 @@ _FILES_SHARING_A_NODE = (
 
 
 _SLOW_FOLDERS = ("tests/integration/", "tests/simulation/")
-_BACKGROUND_NICENESS = 10
 _SHARED_FIXTURE = re.compile(r"scope=|settled_cluster|watched_cluster")
 
 
@@ -60,13 +58,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--fill-idle-time",
         action="store_true",
-        help="with two workers: run the computing tests in one, at a low priority, and the rest in the other",
+        help="with two workers: run the computing tests in one, and the rest in the other",
     )
-
-
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    if item.config.getoption("--fill-idle-time") and item.get_closest_marker("computing"):
-        os.setpriority(os.PRIO_PROCESS, 0, max(_BACKGROUND_NICENESS, os.getpriority(os.PRIO_PROCESS, 0)))
 
 
 @pytest.hookimpl(trylast=True)

@@ -10,12 +10,10 @@ import pytest
 # The last three request their server only when they run, so pytest does not list it as a dependency.
 _SERVER_FIXTURES = frozenset({"mysqld", "mariadbd", "server_binary", "make_each_topology", "make_cluster"})
 COMPUTING_FOLDERS = (
-    "tests/simulation/",
-    "tests/unit/analysis/",
-    "tests/unit/planning/",
+    "tests/simulation/", "tests/unit/analysis/", "tests/unit/api/", "tests/unit/planning/",
     "tests/unit/trials/",
-)
-"""Their tests read no real clock, so they can run at a low priority."""
+)  # fmt: skip
+"""Their tests start no server or node, and together take about as long as those that run alone."""
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m is evaluated

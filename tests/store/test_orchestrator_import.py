@@ -21,6 +21,8 @@ from tests.support.backends.stores import FLAVOURS, SERVERS, backend_on
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.outside.orchestrator_store import MASTER, REPLICA, content, make_tables
 
+pytestmark = pytest.mark.long
+
 DATABASE = "orchestrator"
 KEYS = [InstanceKey(*MASTER), InstanceKey(*REPLICA)]
 HOUR = 3600.0

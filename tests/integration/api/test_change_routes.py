@@ -36,6 +36,8 @@ from tests.support.outside.orchestrator_routes import CHANGES, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
 from tests.support.waiting import MARGIN, wait_until
 
+pytestmark = pytest.mark.long
+
 
 def route_of(command: str) -> str:
     return COMMANDS[command].path.partition("/")[0]
@@ -90,7 +92,6 @@ def read_only_flags(server: MySQLServer) -> tuple[str, str]:
     return server.variable("read_only"), server.variable("super_read_only")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("command", CHANGING_COMMANDS)
 def test_each_command_prints_as_orchestrator_client_does(
     settled_cluster: WatchedCluster, command: str, monkeypatch: pytest.MonkeyPatch
@@ -119,7 +120,6 @@ def test_each_command_prints_as_orchestrator_client_does(
     [route for route in _CHANGING if route.path.partition("/")[0] not in _WITH_COMMAND],
     ids=lambda route: route.path,
 )
-@pytest.mark.long
 def test_each_other_route_replies_as_orchestrator_does(settled_cluster: WatchedCluster, route: Route) -> None:
     assert route_mismatches(settled_cluster, route, is_for_real=True) == []
 
@@ -210,7 +210,6 @@ def test_kubeblocks_switches_over(settled_cluster: WatchedCluster) -> None:
     assert run_client(settled_cluster, "which-cluster-master", *current) == (0, [str(new.key)], "")
 
 
-@pytest.mark.long
 def test_kubeblocks_switches_over_without_naming_a_candidate(settled_cluster: WatchedCluster) -> None:
     status, lines, stderr = run_client(
         settled_cluster, "graceful-master-takeover-auto", "-i", str(settled_cluster.topology.master.key)
@@ -219,7 +218,6 @@ def test_kubeblocks_switches_over_without_naming_a_candidate(settled_cluster: Wa
     assert lines[0] in sorted_keys(settled_cluster.topology.replicas)
 
 
-@pytest.mark.long
 def test_the_client_never_prints_an_error_on_stdout(settled_cluster: WatchedCluster) -> None:
     master, leaf = str(settled_cluster.topology.master.key), str(settled_cluster.topology.below[0].key)
     for arguments in (
@@ -264,7 +262,6 @@ def test_a_replica_moves_into_a_cluster_that_was_split_off(settled_cluster: Watc
 # Long-running operations
 
 
-@pytest.mark.long
 def test_a_long_operation_is_listed_locks_the_cluster_and_can_be_cancelled(
     settled_cluster: WatchedCluster,
 ) -> None:

@@ -13,9 +13,10 @@ from tests.integration.api.check_command import check
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("flavour", ["stage", "mariadb_stage"])
-@pytest.mark.long
 def test_following_the_advice_of_check_makes_a_cluster_lossless(request, flavour: str, tmp_path) -> None:
     topology = request.getfixturevalue(flavour).topology(TopologySpec(replicas=2))
     account, (stopped, other) = topology.accounts.orchestray, topology.replicas
@@ -65,7 +66,6 @@ def test_configuration_and_connection_errors_name_their_cause(tmp_path) -> None:
         assert (status, expected in text) == (1, True), text
 
 
-@pytest.mark.long
 def test_a_grant_takes_effect_without_a_restart_of_the_node(stage, make_node) -> None:
     topology = stage.topology(TopologySpec(replicas=1))
     master, account = topology.master, topology.accounts.orchestray

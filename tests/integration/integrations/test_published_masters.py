@@ -35,6 +35,8 @@ from tests.support.nodes.node import Node, http_get, settings_of
 from tests.support.outside.key_value_servers import consul, etcd, zookeeper
 from tests.support.waiting import wait_until, wait_until_async
 
+pytestmark = pytest.mark.long
+
 PAIRS = {"mysql/master/a": "db1:3306", "mysql/master/a/port": "3306", "mysql/master/a/ipv6": ""}
 
 
@@ -147,13 +149,11 @@ async def test_a_hung_etcd_member_is_tried_only_once(tmp_path: Path) -> None:
             hung.accept()
 
 
-@pytest.mark.long
 async def test_zookeeper_stores_and_returns_keys(tmp_path: Path) -> None:
     with zookeeper(tmp_path) as address:
         await _assert_reads_and_writes(ZooKeeper(address))
 
 
-@pytest.mark.long
 def test_the_promoted_server_is_published_to_etcd_after_a_failover(
     tmp_path: Path, make_topology: Callable[..., MySQLTopology], make_node: Callable[..., Node]
 ) -> None:

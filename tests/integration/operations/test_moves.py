@@ -127,6 +127,7 @@ async def test_a_replica_that_missed_the_failover_can_be_moved_to_the_new_master
     wait_until(lambda: 4711 in moves.harness.rows(late))
 
 
+@pytest.mark.long
 async def test_replicas_of_a_dead_server_are_regrouped(moves: Moves) -> None:
     """The most advanced replica becomes the source of its siblings, and then replaces its own source."""
     for name in "bcd":

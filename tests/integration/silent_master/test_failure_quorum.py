@@ -28,6 +28,8 @@ from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until_async
 
+pytestmark = pytest.mark.long
+
 CHECK_SECONDS, ASK_SECONDS = 0.3, 0.5
 SLACK = 0.4
 
