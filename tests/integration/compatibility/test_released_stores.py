@@ -12,6 +12,8 @@ from tests.support.nodes.releases import RELEASES, check_out
 
 pytestmark = pytest.mark.long
 
+SETTINGS = {"InstancePollSeconds": 1, "RejoinPolicy": "none", "ProbeActorsMax": 1}
+
 
 @pytest.mark.essential_cases("mariadb-291b2ca", "mariadb-77a7177", "mariadb-baea723", "mariadb-0fbb477")
 @pytest.mark.parametrize("release", RELEASES)
@@ -21,7 +23,7 @@ def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, releas
     assert version and VERSION not in version, "PYTHONPATH does not select the release"
     with self_healing_cluster(server_binary, 3) as cluster:
         first = cluster.servers[0]
-        node = cluster.start_node(environment=older, InstancePollSeconds=1, RejoinPolicy="none").node
+        node = cluster.start_node(environment=older, **SETTINGS).node
         has_policy = RELEASES.index(release) >= RELEASES.index("baea723")
         if has_policy:
             cluster.wait_settled()
@@ -34,7 +36,7 @@ def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, releas
         cluster.synchronise()
         node.stop()
         second.kill()
-        cluster.start_node(folder=node.folder, InstancePollSeconds=1, RejoinPolicy="none")
+        cluster.start_node(folder=node.folder, **SETTINGS)
         assert rows <= rows_of(cluster.master())
         first.start()
         first.execute("SET GLOBAL read_only = 0")

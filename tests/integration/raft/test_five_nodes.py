@@ -16,10 +16,7 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
-    with RaftNodes.configured(mysqld, size=5) as setup:
-        for node in setup.nodes:
-            node.configure(ProbeActorsMax=1)  # ten fewer processes
-        setup.start()
+    with RaftNodes.started(mysqld, size=5, ProbeActorsMax=1) as setup:
         yield setup
 
 

@@ -41,7 +41,7 @@ def _fail_over(setup: RaftNodes, master: MySQLServer, others: list[MySQLServer])
 
 @pytest.mark.essential
 def test_a_dead_node_is_replaced_while_the_others_work(mysqld: Mysqld) -> None:
-    with RaftNodes.started(mysqld, replicas=3) as setup:
+    with RaftNodes.started(mysqld, replicas=3, ProbeActorsMax=1) as setup:
         master, servers = setup.topology.master, list(setup.topology.servers)
         lost = setup.others(setup.leader())[0]
         setup.kill(lost)

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
-    with RaftNodes.started(mysqld, size=1) as setup:
+    with RaftNodes.started(mysqld, size=1, ProbeActorsMax=1) as setup:
         yield setup
 
 

@@ -13,7 +13,7 @@ from tests.support.waiting import wait_until
 
 @pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
-    with RaftNodes.started(mysqld, size=1) as setup:
+    with RaftNodes.started(mysqld, size=1, ProbeActorsMax=1) as setup:
         yield setup
 
 

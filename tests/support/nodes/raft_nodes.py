@@ -140,20 +140,26 @@ class RaftNodes:
 
     @classmethod
     @contextmanager
-    def started(cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3) -> Iterator[RaftNodes]:
-        with cls.configured(mysqld, replicas=replicas, size=size) as nodes:
+    def started(
+        cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3, **settings: Any
+    ) -> Iterator[RaftNodes]:
+        with cls.configured(mysqld, replicas=replicas, size=size, **settings) as nodes:
             nodes.start()
             yield nodes
 
     @classmethod
     @contextmanager
-    def configured(cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3) -> Iterator[RaftNodes]:
+    def configured(
+        cls, mysqld: Mysqld, *, replicas: int = 2, size: int = 3, **settings: Any
+    ) -> Iterator[RaftNodes]:
         """Provide nodes with a running topology of their own during the block. The nodes are not started."""
         stage, folder = Stage(mysqld), short_directory()
         with ExitStack() as cleanups:
             cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
             cleanups.callback(stage.clear)
-            yield cls(folder, stage.topology(TopologySpec(replicas=replicas)), cleanups, size=size)
+            yield cls(
+                folder, stage.topology(TopologySpec(replicas=replicas)), cleanups, size=size, **settings
+            )
 
     @staticmethod
     def kill(node: Node) -> None:
