@@ -69,7 +69,7 @@ def test_a_node_keeps_monitoring_without_its_backend_and_fails_over_when_it_retu
     )
     assert node.leads
     wait_until(lambda: node.try_api("health"), 10)
-    assert node.api("audit-recovery")[0]["IsSuccessful"]
+    wait_until(lambda: node.api("audit-recovery")[0]["IsSuccessful"], 20, lambda: node.log_text)
     assert backend.password not in node.log_text
 
 

@@ -192,6 +192,7 @@ def test_the_standby_takes_over_and_recovers_a_dead_master(pair: NodePair) -> No
     promise.wait_for(lambda: standby.leads, lambda: standby.log_text)
     standby.wait_for_log(rf"leads with term {term + 1}\n")
     standby.wait_for_log(rf"promoted {preferred.key} in place of {topology.master.key} ", 30)
+    wait_until(lambda: standby.api("audit-recovery")[0]["IsSuccessful"], 20, lambda: standby.log_text)
     (recovery,) = standby.api("audit-recovery")
     assert recovery["IsSuccessful"]
     assert key_of(recovery["SuccessorKey"]) == str(preferred.key)

@@ -106,7 +106,6 @@ async def test_the_shortest_wait_is_not_extended_by_a_second_connection_timeout(
         await node.until(lambda: not node.coordinator.busy_clusters)
 
 
-@pytest.mark.essential_cases("mysql-events")
 @pytest.mark.alone
 @pytest.mark.parametrize("sign", ["events", "heartbeats", "reconnect"])
 async def test_a_replica_that_reaches_the_master_vetoes_failover_until_the_master_hangs(
