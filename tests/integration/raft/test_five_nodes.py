@@ -16,7 +16,7 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 def setup(mysqld: Mysqld) -> Iterator[RaftNodes]:
-    with RaftNodes.started(mysqld, size=5) as setup:
+    with RaftNodes.started(mysqld, size=5, ProbeActorsMax=1) as setup:
         yield setup
 
 
