@@ -205,7 +205,7 @@ class Servers:
         if semi_sync is None or 1000 * (now - server.unblocked_at) > semi_sync.timeout_ms:
             return 0
         waits = semi_sync.wait_no_replica or self.clients_of(server) >= semi_sync.wait_count
-        return semi_sync.wait_count if waits else 0
+        return max(1, semi_sync.wait_count) if waits else 0  # MariaDB has no wait count, and shows 0
 
     def clients_of(self, source: Server) -> int:
         return sum(replica.connected_to_acknowledge for replica in self.connected_to(source))

@@ -195,7 +195,8 @@ class Commands:
             )  # by rebuilding one of two former writers, the DBA chooses the other
         request = replace(request, force=True, argument=ACCEPTS_LOSS * request.force)
         reply = await node.healing.operate(request, node.mandate)
-        (judge.confirmed_losses.add if reply.plan.warning else judge.confirmed_losses.discard)(host)
+        is_confirmed = reply.plan.warning or request.argument
+        (judge.confirmed_losses.add if is_confirmed else judge.confirmed_losses.discard)(host)
 
     async def _replace_master(self, request: OperationRequest) -> None:
         node = self._node

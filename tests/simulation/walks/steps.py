@@ -128,7 +128,7 @@ class WalkSteps(Steps):
     async def _check_no_extra(self, step: Step, _env: Environment) -> None:
         server, source = await self.reach(step.instance), await self.reach(step.source)
         expendable = self.servers.gtids.parse(step.gtid_set) if step.kind is StepKind.CHECK_NO_EXTRA else 0
-        held = server.logged | server.retrieved & ~expendable
+        held = (server.logged | server.retrieved) & ~expendable
         if extra := held & ~self.servers.gtids.with_same_gtids(source.logged):
             raise StepFailedError(step, f"{step.source} lacks {self.servers.gtids.text(extra)}")
 
