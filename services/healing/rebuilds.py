@@ -106,7 +106,7 @@ class Rebuilds:
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         await self._check_prerequisites(planner, mandate)
-        await self._precheck_delete_gate(planner, dry_run=dry_run)
+        can_save = await self._precheck_delete_gate(planner, dry_run=dry_run)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
@@ -116,14 +116,16 @@ class Rebuilds:
                 f"a rebuild deletes all data on {key}: review it with --dry-run, then add --confirm "
                 f"(?confirm=true){f'; note that {planner.plan.warning}' if planner.plan.warning else ''}"
             )
+        if can_save and not is_automatic and not planner.deletion.accepts_loss:
+            await self._save_as_announced(planner)
         plan, change = planner.plan, _RebuildChange(self._runner, planner, self, request)
         async with self._registering:  # keeps concurrent requests from exceeding RebuildConcurrencyMax
             await self.deletions.check_pauses(planner.deletion, planner.view)
             recovery = await _await_registration(self._runner.start(change, mandate))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _precheck_delete_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> None:
-        """Run the delete gate early to fail fast, and add its warnings to the plan."""
+    async def _precheck_delete_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> bool:
+        """Run the delete gate early, add its warnings to the plan, and return whether the plan saves all."""
         deletion, view, plan = planner.deletion, planner.view, planner.plan
         evidence = await self.deletions.examine(
             deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
@@ -136,6 +138,16 @@ class Rebuilds:
             f"the extra transactions are saved first, in {directory} on {self._runner.hostname}"
         ] * bool(evidence.facts.saved)
         planner.plan = replace(plan, notes=(*plan.notes, *saving, *stated), warning="; ".join(stated))
+        return bool(saving) and not evidence.facts.save_error
+
+    async def _save_as_announced(self, planner: RebuildPlanner) -> None:
+        """Save the extra transactions now. The operator has not accepted their loss, so a failure refuses."""
+        evidence = await self.deletions.examine(planner.deletion, planner.view, NO_KEY, planner.account)
+        if error := evidence.facts.save_error:
+            raise ChangeRefusedError(
+                f"the extra transactions of {planner.target} cannot be saved ({error}): correct that, or add "
+                "--accept-loss (?accept-loss=true) to delete them unsaved"
+            )
 
     async def _planner(self, request: OperationRequest, *, is_automatic: bool) -> RebuildPlanner:
         key, store, view_of = request.key, self._runner.store, self._runner.observer.fresh_view_of

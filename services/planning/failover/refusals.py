@@ -66,8 +66,9 @@ def check_required_gtids(frozen: FrozenCluster, option: PromotionOption) -> Caus
     if not missing:
         return None
     when = " before lossless semi-sync ended" * bool(why_not_lossless(frozen.failed))
+    verb = "can supply" if missing & option.abandoned else "still has"
     text = (
-        f"no reachable replica can supply {format_gtids(missing)}, which may have been acknowledged{when} "
+        f"no reachable replica {verb} {format_gtids(missing)}, which may have been acknowledged{when} "
         f"on {frozen.failed.key}"
     )
     return Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text)

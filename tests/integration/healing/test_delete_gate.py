@@ -363,3 +363,18 @@ def test_health_warns_about_a_missing_grant_that_a_rebuild_will_need(server_bina
         cluster.until(lambda: "GRANT SHOW VIEW ON *.*" in str(cluster.node.api("health")["Warnings"]))
         master.execute("GRANT SHOW VIEW ON *.* TO orchestray")
         cluster.until(lambda: "GRANT" not in str(cluster.node.api("health")["Warnings"]), 90)
+
+
+def test_a_requested_rebuild_that_cannot_write_its_file_needs_accept_loss(mariadbd, tmp_path):
+    (not_a_folder := tmp_path / "file").touch()
+    with self_healing_cluster(mariadbd) as cluster:
+        master, replica, _ = cluster.servers
+        cluster.start_node(SavedTransactionsDirectory=str(not_a_folder)).wait_settled()
+        replica.execute("SET gtid_domain_id = 9", "INSERT INTO app.written VALUES (-1, 0)")
+        cluster.supervise(replica)
+
+        refusal = cluster.client("rebuild", "-i", replica.key, "--confirm").stderr
+
+        assert "cannot be saved" in refusal and rows_of(replica) == {-1}
+        run_command(cluster, "rebuild", "-i", replica.key, "--confirm", "--accept-loss")
+        cluster.until(lambda: cluster.source_of(replica) == master.port and not rows_of(replica), 90)

@@ -147,6 +147,7 @@ def test_trial_writes_on_a_detached_replica_of_a_standby_are_not_a_promotion(rep
 
 def test_the_replica_of_a_restored_member_reveals_its_promotion():
     site = Site()
+    site.kill("m")
     site.set("b", "m:1-5 a:1-2", master_key=key("a"))
     site.set("m", **BOOTED)
     assert site.failed_conditions() == {Condition.EXCLUSIVITY}

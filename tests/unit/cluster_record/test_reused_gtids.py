@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from services.cluster_record.reused_gtids import update_orphaned_gtids
-from services.cluster_record.stored_format import decode_record
+from services.cluster_record.stored_format import decode_record, encode_record
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.rejoin_state import rejoin_advice
@@ -62,7 +62,7 @@ def test_reused_gtids_stay_known_after_the_restored_master_has_passed_them():
     assert reused(site, "a") == "m:3-5"
     assert {Condition.SAVED, Condition.UNACKNOWLEDGED} <= delete_gate(delete_facts(site, "a")).refused.keys()
     assert "-c rebuild" in rejoin_advice(site["a"], site["m"]) and extra_transactions(site["a"], site["m"])
-    assert decode_record(site["m"].cluster_record.to_json()) == site["m"].cluster_record
+    assert decode_record(encode_record(site["m"].cluster_record)) == site["m"].cluster_record
 
 
 @pytest.mark.parametrize(

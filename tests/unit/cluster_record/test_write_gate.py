@@ -10,7 +10,7 @@ from services.analysis.restored_masters import check_write_gate
 from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.cluster_record.record import ClusterKind
-from services.cluster_record.write_gate import Condition, WriteReason
+from services.cluster_record.write_gate import Condition, WriteReason, write_gate
 from services.model.cluster import ClusterIdentity
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
@@ -398,9 +398,21 @@ def test_a_manual_promotion_that_keeps_the_replication_channel_also_blocks():
 def test_a_member_that_has_not_been_polled_yet_keeps_the_master_read_only():
     site = Site()
     site.set("m", **BOOTED)
+    verdict = write_gate(
+        WriteReason.RESTARTED, site["m"], site["m"], [site["m"], site["a"], Instance(key=key("b"))]
+    )
+    assert verdict.refusal == f"{key('b')} has not been polled yet"
+
+
+def test_a_forgotten_member_blocks_no_failover_when_it_is_discovered_again():
+    site = Site()
+    site.set("b", **DETACHED)
     site.inventory.forget([key("b")], site.now)
-    site.inventory.restore([Instance(key=key("b"))])
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    site.inventory.add(key("b"), site.now)
+    site.set("b", "m:1-5 b:1", read_only=False)
+    assert site["m"].cluster_record.member(key("b")) is None
+    site.kill("m")
+    assert site.failover().successor == key("a")
 
 
 def test_a_split_off_replica_stops_blocking_a_failover_after_a_minute():

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from services.cluster_record.stored_format import decode_record
+from services.cluster_record.stored_format import decode_record, encode_record
 from services.cluster_record.write_gate import Condition, WriteReason
 from services.model.durability_policy import DurabilityPolicy
 from services.model.external_channel import ExternalChannel
@@ -26,7 +26,7 @@ def test_a_migration_master_that_restarts_read_only_is_not_a_standby():
     assert (
         not site.failed_conditions() and makes_writable(site.failover()) and attaches_channel(site.failover())
     )
-    assert decode_record(site["m"].cluster_record.to_json()) == site["m"].cluster_record
+    assert decode_record(encode_record(site["m"].cluster_record)) == site["m"].cluster_record
 
 
 def test_a_standby_that_restarts_writable_remains_a_standby():

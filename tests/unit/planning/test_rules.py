@@ -139,7 +139,7 @@ def test_failover_is_refused_if_acknowledged_writes_are_on_no_replica() -> None:
     replicas = acknowledging("a", "m:1-5"), acknowledging("b", "m:1-4")
     refused = refusal_of(master("m:1-7", **LOSSLESS), *replicas)
     assert refused.cause.code is RefusalCode.ACKNOWLEDGED_WRITES_MISSING
-    assert mentions(shorten_gtids(refused.reason), "m:6-7", "m:3306", "still has"), (
+    assert mentions(shorten_gtids(refused.reason), "still has", "m:6-7", "m:3306"), (
         "it is gone, not just out of reach"
     )
     assert "--accept-loss" in refused.way

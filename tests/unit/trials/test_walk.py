@@ -13,11 +13,11 @@ from tests.trials.walks.generator import walk_of
 from tests.trials.walks.tiers import tier_of
 from tests.trials.walks.walk import VARIANTS, Kind, Pace, Step, Walk
 
-WALKS = [walk_of(seed, (3,)) for seed in range(1, 201)]
+WALKS = [walk_of(seed, (3,)) for seed in range(1, 401)]
 
 
 @pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
-def test_200_seeds_cover_every_event(flavour: str) -> None:
+def test_400_seeds_cover_every_event(flavour: str) -> None:
     walks = [walk for walk in WALKS if walk.flavour == flavour]
     steps = [step for walk in walks for step in walk.steps]
     during_copy = {
