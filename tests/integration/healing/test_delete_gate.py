@@ -10,7 +10,7 @@ import pymysql
 import pytest
 
 from services.sandbox.binaries import find_mysqld
-from tests.support.changes.dba_actions import purge_logs
+from tests.support.changes.dba_actions import purge_logs, rows_of, run_command
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.nodes.node import orchestray
 

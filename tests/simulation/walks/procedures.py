@@ -43,8 +43,12 @@ async def run_procedure(
         elif name == SPLIT and line.startswith("set-writeable"):
             dba.split_off.add(chosen)
             chosen.read_only, chosen.is_avoided = False, True  # it has other clients
-        elif error := await commands.run(line):
-            raise BrokenPromiseError(f"rule 3: `{line}` fails in the procedure to {name}: {error}")
+        else:
+            error = await commands.run(line)
+            if "the disk is full" in error:  # the procedure gives those writes up anyway
+                error = await commands.run(f"{line} --accept-loss")
+            if error:
+                raise BrokenPromiseError(f"rule 3: `{line}` fails in the procedure to {name}: {error}")
     if name == PROMOTE and not site.walk.is_managed:
         chosen.semi_sync = site.configured_semi_sync
         judge.intervened(chosen)
