@@ -13,10 +13,12 @@ from tests.support.nodes.releases import RELEASES, check_out
 pytestmark = pytest.mark.long
 
 SETTINGS = {"InstancePollSeconds": 1, "RejoinPolicy": "none", "ProbeActorsMax": 1}
+_IMPATIENT = [pytest.param(release, marks=pytest.mark.alone) for release in RELEASES[:2]]
+"""These releases do not start if an actor takes more than 2 s to answer."""
 
 
 @pytest.mark.essential_cases("mariadb-291b2ca", "mariadb-77a7177", "mariadb-baea723", "mariadb-0fbb477")
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [*_IMPATIENT, *RELEASES[2:]])
 def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, release, tmp_path):
     older = {"PYTHONPATH": str(check_out(release, tmp_path))}
     version = orchestray("--version", environment=os.environ | older).stdout

@@ -79,7 +79,7 @@ def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
         wait_until(lambda: many.writable([elsewhere])[0], 30, lambda: many.node.log_text)
         time.sleep(_QUIET_SECONDS)  # attempts are repeated after 1, 2, 4 s, if anything has changed
         before = _reported_lines(many, noted)
-        assert set(before.values()) == {1}
+        assert [line for line, count in before.items() if count > 1] == [], many.node.log_text
         assert set(noted.read_text().splitlines()) == {
             f"OnFailureDetectionProcesses DeadMasterAndSomeReplicas {elsewhere.master.port}",
             f"PostFailoverProcesses DeadMasterAndSomeReplicas {elsewhere.master.port}",
