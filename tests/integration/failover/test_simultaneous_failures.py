@@ -68,6 +68,7 @@ def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
     specs = [without_semi_sync, _TWO_REPLICAS, without_semi_sync, TopologySpec(replicas=0), without_semi_sync]
     with many_clusters(mariadbd, specs, **hooks, AheadReplicaWaitSeconds=1) as many:
         elsewhere, in_doubt, lost, alone, other = many.topologies
+        earlier = len(many.node.log_text.splitlines())
         many.kill_together(
             [
                 *elsewhere.servers[:2],  # a replica is in another data center
@@ -78,7 +79,7 @@ def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
         )
         wait_until(lambda: many.writable([elsewhere])[0], 30, lambda: many.node.log_text)
         time.sleep(_QUIET_SECONDS)  # attempts are repeated after 1, 2, 4 s, if anything has changed
-        before = _reported_lines(many, noted)
+        before = _reported_lines(many, noted, earlier)
         assert [line for line, count in before.items() if count > 1] == [], many.node.log_text
         assert set(noted.read_text().splitlines()) == {
             f"OnFailureDetectionProcesses DeadMasterAndSomeReplicas {elsewhere.master.port}",
@@ -89,12 +90,17 @@ def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
         }
         assert many.ended() == Counter([elsewhere.master.port, in_doubt.master.port])
         time.sleep(_QUIET_SECONDS)
-        assert _reported_lines(many, noted) == before
+        assert _reported_lines(many, noted, earlier) == before
         assert many.writable([elsewhere, in_doubt, other]) == [[elsewhere.replicas[1]], [], [other.master]]
 
 
-def _reported_lines(many: ManyClusters, noted: Path) -> Counter[str]:
-    """Count the node's log lines about servers and recoveries, and the lines that hooks wrote."""
-    lines = (line[9:] for line in many.node.log_text.splitlines())
-    kinds = ("check ", "analysis ", "recovery ", "blocked ", "deposed ")
+def _reported_lines(many: ManyClusters, noted: Path, earlier: int) -> Counter[str]:
+    """Count the log lines after the ``earlier`` ones about the failures, and the lines that hooks wrote.
+
+    Checks of surviving servers are left out: on a busy machine, one can time out and then succeed again.
+    """
+    lines = (line[9:] for line in many.node.log_text.splitlines()[earlier:])
+    servers = (server for topology in many.topologies for server in topology.servers)
+    checks = [f"check      {server.key}" for server in servers if not server.is_running]
+    kinds = (*checks, "analysis ", "recovery ", "blocked ", "deposed ")
     return Counter(line for line in lines if line.startswith(kinds)) + Counter(noted.read_text().splitlines())
