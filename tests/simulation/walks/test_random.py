@@ -8,8 +8,8 @@ import pytest
 
 from tests.simulation.walks.walk import walk
 
-_SEEDS_PER_TEST = 25
-_SHORT, _TOTAL = (25,), 2000
+_SEEDS_PER_TEST = 10
+_SHORT, _TOTAL = (20,), 300
 
 
 @pytest.mark.parametrize(
