@@ -47,7 +47,7 @@ def lines_of(procedure: str, addresses: Sequence[object]) -> Iterator[str | Manu
             continue
         command = line.removeprefix("orchestray -c ")
         command = command.replace("db1:3306", str(addresses[0])).replace("db2:3306", str(addresses[1]))
-        if "db3" in command:
+        if "db3:3306" in line:
             yield from (command.replace("db3:3306", str(address)) for address in addresses[2:])
         else:
             yield command
