@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from services.model.instance import CheckOutcome, Instance
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.mysql.dialect import dialect_for
 from tests.simulation.recoveries import polls
@@ -66,6 +66,9 @@ class Session:
             return [{"executed": text(host.logged if host.is_mariadb else host.executed)}]
         if statement.endswith("clients'"):
             return [{"Value": self._site.clients_of(host)}]
+        if statement.endswith("_status'"):
+            is_connected = host.receiver is ThreadState.RUNNING and host.connected_to_acknowledge
+            return [{"Value": "ON" if is_connected else "OFF"}]
         if "max_connections" in statement:
             return [{"connections": _MAX_CONNECTIONS}]
         if "Max_used_connections" in statement:

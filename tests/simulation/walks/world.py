@@ -64,6 +64,7 @@ class WalkEnvironment:
         self.dba = Dba(self.site, self.judge, self.rng, self.log)
 
     def log(self, text: str) -> None:
+        text = text.replace(self._saved.name, "saved")  # the same walk must produce the same log
         self.log_lines.append(f"{self.loop.time() - START_TIME:8.3f}  {text}")
         if self._verbose:
             print(self.log_lines[-1])
