@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -51,10 +51,12 @@ def _has_expected_violation(frozen: FrozenWalk) -> bool:
 def test_each_gate_condition_is_needed_to_prevent_a_safety_violation(condition: Write | Delete) -> None:
     frozen = find_frozen(_WALK_NAMES[condition])
     timings = (replace(frozen, timing_seed=frozen.timing_seed + offset) for offset in range(_TIMINGS))
-    with _without(condition):
-        violating = next(filter(_has_expected_violation, timings), None)
-    assert violating is not None
-    play(violating)  # with the condition in place, the judge raises no error
+    # Unsaved transactions have no known time, so they also count as possibly acknowledged.
+    with _without(Delete.UNACKNOWLEDGED) if condition is Delete.SAVED else nullcontext():
+        with _without(condition):
+            violating = next(filter(_has_expected_violation, timings), None)
+        assert violating is not None
+        play(violating)  # with the condition in place, the judge raises no error
 
 
 def test_every_condition_of_the_write_gate_has_a_case() -> None:
