@@ -139,8 +139,8 @@ def _is_receiving(server: Instance, poll: MasterPoll) -> bool:
 def _next_baseline(member: Member, server: Instance, poll: MasterPoll, *, is_in_tree: bool) -> Baseline:
     """Accept a member's change into its baseline, once a later poll shows the master still writable."""
     old, master = member.baseline, poll.master
-    place = Place.IN_TREE if is_in_tree or old.place is Place.UNKNOWN else old.place
-    place = Place.UNKNOWN if _was_missed(old, server, poll) else place
+    shown = Place.IN_TREE if is_in_tree or old.place is Place.UNKNOWN else old.place
+    place: Place = Place.UNKNOWN if _was_missed(old, server, poll) else shown
     # Until the master is writable again, the write gate needs the uuid under which a member has written.
     is_interrupted = poll.record.writes is WriteState.WRITABLE and not poll.takes_writes
     has_identity = is_in_tree and server.replication_running and not is_interrupted

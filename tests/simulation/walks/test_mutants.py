@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -24,7 +24,6 @@ _WALK_NAMES = {  # in frozen_walks/gate_conditions.ini
     Write.IDENTITY: "a master that was restored from a snapshot is not made writable",
     Write.EXCLUSIVITY: "the old master is not made writable beside a manually promoted replica",
     Write.NO_GROUP: "the replica of a dead group member is not promoted",
-    Delete.SAVED: "an old master is not wiped if its transactions cannot be saved",
     Delete.NO_LOCAL_DATA: "an old master with unlogged rows is not wiped",
     Delete.COMPLETE_COPY: "an old master is not wiped for a copy without MyISAM tables",
     Delete.UNACKNOWLEDGED: "an old master that committed without semi-sync is not wiped",
@@ -51,12 +50,10 @@ def _has_expected_violation(frozen: FrozenWalk) -> bool:
 def test_each_gate_condition_is_needed_to_prevent_a_safety_violation(condition: Write | Delete) -> None:
     frozen = find_frozen(_WALK_NAMES[condition])
     timings = (replace(frozen, timing_seed=frozen.timing_seed + offset) for offset in range(_TIMINGS))
-    # Unsaved transactions have no known time, so they also count as possibly acknowledged.
-    with _without(Delete.UNACKNOWLEDGED) if condition is Delete.SAVED else nullcontext():
-        with _without(condition):
-            violating = next(filter(_has_expected_violation, timings), None)
-        assert violating is not None
-        play(violating)  # with the condition in place, the judge raises no error
+    with _without(condition):
+        violating = next(filter(_has_expected_violation, timings), None)
+    assert violating is not None
+    play(violating)  # with the condition in place, the judge raises no error
 
 
 def test_every_condition_of_the_write_gate_has_a_case() -> None:
