@@ -263,6 +263,9 @@ class ClusterIdentities:
         if new.key in self.deposed_keys:
             await self._reinstate_fenced(record, new, old)
             return
+        cluster = topology.cluster_of(old.key) if old.cluster_name != new.cluster_name else None
+        if cluster is not None and self._inventory.polls.awaiting_first_poll(cluster, topology, topology.now):
+            return  # a replica that is still unpolled may yet turn out to follow the old master
         # orchestray's own promotions keep the channel at first.
         is_ours = new.is_replica and await self._is_recovering(cluster_id)
         if not is_ours and self._may_claim(record, old, new):

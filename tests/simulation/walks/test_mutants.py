@@ -24,7 +24,6 @@ _WALK_NAMES = {  # in frozen_walks/gate_conditions.ini
     Write.IDENTITY: "a master that was restored from a snapshot is not made writable",
     Write.EXCLUSIVITY: "the old master is not made writable beside a manually promoted replica",
     Write.NO_GROUP: "the replica of a dead group member is not promoted",
-    Delete.SAVED: "an old master is not wiped if its transactions cannot be saved",
     Delete.NO_LOCAL_DATA: "an old master with unlogged rows is not wiped",
     Delete.COMPLETE_COPY: "an old master is not wiped for a copy without MyISAM tables",
     Delete.UNACKNOWLEDGED: "an old master that committed without semi-sync is not wiped",
