@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from actors.topology import findings
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.node import finding_reports
 from services.node.finding_reports import Debouncer
 from tests.unit.actors.findings_harness import MASTER, UTC, FindingsHarness, inventory_with, replica
 
@@ -30,7 +30,7 @@ async def test_the_leaders_reason_for_not_recovering_is_shown_while_it_applies()
 async def test_lossy_semi_sync_is_reported_when_it_persists_and_when_it_is_fixed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(findings, "_GAP_SECONDS", 0.0)
+    monkeypatch.setattr(finding_reports, "_GAP_SECONDS", 0.0)
     harness = FindingsHarness()
     master = Observation(key=MASTER, outcome=CheckOutcome.OK, instance=Instance(key=MASTER))
     inventory = inventory_with(master, replica(semi_sync_replica_enabled=True))
@@ -75,6 +75,6 @@ async def test_stopped_replication_is_logged_only_if_it_persists(
     )
     await harness.run_report(inventory)
     assert harness.events == []
-    monkeypatch.setattr(findings, "_CONNECTING_SECONDS", 0.0)
+    monkeypatch.setattr(finding_reports, "_CONNECTING_SECONDS", 0.0)
     await harness.run_report(inventory)
     assert [event.partition(":")[0] for event in harness.events] == ["MasterSingleReplicaNotReplicating"]

@@ -3,10 +3,10 @@
 import time
 from types import SimpleNamespace
 
-from actors.topology import findings
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
+from services.node import finding_reports
 from tests.unit.actors.findings_harness import UTC, FindingsHarness, inventory_with
 
 CLUSTERS = range(100)
@@ -83,7 +83,7 @@ async def test_outdated_findings_never_reach_the_leader():
     harness, inventory, views = FindingsHarness(), fleet(), []
 
     async def consider(view):
-        views.append(view.value)
+        views.append(view)
         return ()
 
     harness.consider = consider
@@ -103,10 +103,10 @@ async def test_outdated_findings_never_reach_the_leader():
 
 async def test_in_a_mass_failure_a_finding_is_resent_within_two_seconds_and_then_rarely(monkeypatch):
     harness, inventory, clock, times = FindingsHarness(), fleet(), [time.monotonic()], []
-    monkeypatch.setattr(findings, "time", SimpleNamespace(monotonic=lambda: clock[0]))
+    monkeypatch.setattr(finding_reports, "time", SimpleNamespace(monotonic=lambda: clock[0]))
 
     async def consider(view):
-        if view.value.cluster.master_key == master(50).key:
+        if view.cluster.master_key == master(50).key:
             times.append(second)
         return ()
 
