@@ -1,5 +1,7 @@
 """Typed step options keep the released journal format, and every kind of step has options and an action."""
 
+import json
+
 import pytest
 
 from services.changes.journal.plans import decode_steps, encode_steps
@@ -47,15 +49,12 @@ RELEASED_ARGUMENTS = [
     (StepKind.AWAIT_REPLICAS, options.AwaitOptions(1, (A, B)), "1 a:3306 fd00::2:3307"),
     (StepKind.CONFIRM_BLOCKED, options.BlockedOptions(needs_waiting_commits=True), "commits-wait"),
     (StepKind.SWITCH, options.SwitchOptions(), ""),
-    (
-        StepKind.ATTACH_EXTERNAL,
-        options.ExternalOptions(channels=(ExternalChannel(source=A, options=(("SSL", "1"),)),)),
-        '{"channels":[{"name":"","source":{"hostname":"a","port":3306},"user":"","options":[["SSL","1"]],'
-        '"filters":[],"receives":true,"applies":true,"origins":[],"unlogged_gtids":[],'
-        '"error":"","obstacle":""}],'
-        '"moves":false,"is_forced":false}',
-    ),
 ]
+RELEASED_EXTERNAL_OPTIONS = (
+    '{"channels":[{"name":"","source":{"hostname":"a","port":3306},"user":"","options":[["SSL","1"]],'
+    '"filters":[],"receives":true,"applies":true,"origins":[],"unlogged_gtids":[],"error":"","obstacle":""}],'
+    '"moves":false,"is_forced":false}'
+)
 
 
 @pytest.mark.parametrize(("kind", "typed", "argument"), RELEASED_ARGUMENTS)
@@ -67,8 +66,17 @@ def test_options_are_journaled_in_the_released_format(kind, typed, argument):
     assert step in {step}
 
 
+def test_the_options_of_external_channels_only_add_fields_to_the_released_format():
+    typed = options.ExternalOptions(channels=(ExternalChannel(source=A, options=(("SSL", "1"),)),))
+    assert options.ExternalOptions.decode(RELEASED_EXTERNAL_OPTIONS) == typed
+    released, current = json.loads(RELEASED_EXTERNAL_OPTIONS), json.loads(typed.encode())
+    assert released.pop("channels")[0].items() <= current.pop("channels")[0].items()
+    assert released.items() <= current.items()
+
+
 def test_every_family_of_options_has_an_example():
-    assert {type(typed) for _, typed, _ in RELEASED_ARGUMENTS} == {kind.options for kind in StepKind}
+    examples = {options.ExternalOptions, *(type(typed) for _, typed, _ in RELEASED_ARGUMENTS)}
+    assert examples == {kind.options for kind in StepKind}
 
 
 @pytest.mark.parametrize("wrong", [options.NO_OPTIONS, options.KillOptions(1)])

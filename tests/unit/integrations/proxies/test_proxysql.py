@@ -240,8 +240,9 @@ async def test_an_administrators_rows_survive_a_move_of_the_writer(proxy, status
     proxy.fill(X, first=50)
     proxy.change(f"UPDATE mysql_servers SET status = '{status}' WHERE port = {C.port} OR hostgroup_id >= 40")
     async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({A, C}))):
-        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+        await until(lambda: B not in proxy.servers(READERS, layer="disk_"))
     for layer in ("", "disk_"):
+        assert proxy.servers(layer=layer) == {B: "ONLINE"}
         assert proxy.servers(READERS, layer=layer) == {A: "ONLINE", C: status}
         assert (proxy.servers(40, layer=layer), proxy.servers(50, layer=layer)) == ({Y: status}, {X: status})
 
@@ -264,7 +265,7 @@ async def test_the_new_master_is_a_reader_only_if_the_old_one_was(proxy, was_rea
         proxy.fill(A, first=READERS)
     async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({C}))):
         await until(lambda: proxy.servers() == {B: "ONLINE"})
-        assert (B in proxy.servers(READERS)) == was_reader
+        await until(lambda: proxy.servers(READERS).get(B) == ("ONLINE" if was_reader else None))
 
 
 async def test_sticky_connections_cause_a_warning(proxy) -> None:
