@@ -73,7 +73,7 @@ def record_to_wire(view: RecordView, names: ShortNames) -> RecordedCluster:
         "MasterName": names(record.master) if record.members else "",
         "Kind": record.kind.value,
         "Writes": record.writes.value,
-        "GtidSet": " ".join(record.gtid_set.split()),
+        "GtidSet": ",".join(dict.fromkeys("".join(record.gtid_set.split()).split(","))),
         "RequiredGtids": record.required_gtids,
         "Members": [
             _member_to_wire(member, names) for member in record.members if member.key != record.master

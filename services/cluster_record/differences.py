@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
-from services.cluster_record.record import ClusterRecord, Member, Place, WriteState
+from services.cluster_record.record import ClusterRecord, Member, WriteState
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance
@@ -54,9 +54,13 @@ def _of_member(member: Member, server: Instance, master: Instance) -> Iterator[s
         return
     if baseline.server_uuid not in ("", server.server_uuid):
         yield f"{key} has the server_uuid {server.server_uuid}, not the recorded {baseline.server_uuid}"
-    if server.cluster_name != master.cluster_name and baseline.place is not Place.DETACHED:
+    if server.cluster_name != master.cluster_name:
         source = f"replicates from {server.master_key}" if server.is_replica else "has no source"
         yield f"{key} is outside the tree of {master.key}: it {source}"
+    elif server.is_replica and not server.replication_running:
+        yield f"{key} does not replicate from {server.master_key}: a thread is stopped or cannot connect"
+    if member.is_ahead:
+        yield f"{key} has transactions that {master.key} has lost"
     if not server.read_only and not baseline.is_writable and not server.in_group:
         yield f"{key} is writable, but was last recorded as read-only"
     extra = transactions_on(server, master) - parse_gtids_for(master, master.executed)

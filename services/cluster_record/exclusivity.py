@@ -164,7 +164,9 @@ def _check_new_writes(
         # A replica that stayed read-only, or was writable all along, merely has errant transactions.
         is_errant = has_them or entry.baseline.is_writable or (reason.is_promotion and not master.read_only)
         is_promoted = reason is not WriteReason.ROLLBACK and has_taken_over(author, entry, master)
-        if root is not None or is_promoted or not is_errant:
+        # So does a detached one that is loading a dump, although its baseline cannot keep up with that.
+        is_loading = entry.is_detached and author.read_only and has_them
+        if (root is not None and not is_loading) or is_promoted or not is_errant:
             return _new_writes_objection(reason, holder, (author, written), root, master)
     return None
 

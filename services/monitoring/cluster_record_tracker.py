@@ -9,6 +9,7 @@ from services.cluster_record.lost_data import (
     has_lost_transactions,
     has_only_dropped_extra,
     may_be_in_errant_reset,
+    parse_gtids_for,
     was_reloaded,
 )
 from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterRecord, Role
@@ -154,7 +155,10 @@ class ClusterRecordTracker:
         takes_writes = master.is_last_check_valid and not master.read_only
         without_progress = replace(record, gtid_set=before.gtid_set, required_gtids=before.required_gtids)
         if takes_writes and not is_overdue and without_progress == before:
-            record = before
+            # Growth can wait. A set that has shrunk cannot, because the old one would refuse a failover.
+            required = parse_gtids_for(master, record.required_gtids)
+            has_shrunk = not required >= parse_gtids_for(master, before.required_gtids)
+            record = replace(before, required_gtids=record.required_gtids) if has_shrunk else before
         self._gtids_due.set_if_none(master.key, topology.now + _GTID_SECONDS)
         if record != before:
             self.unsaved[cluster_id] = None

@@ -43,6 +43,7 @@ def summarize_member(member: Member) -> str:
         "former master" * (member.role is Role.MASTER),
         state.value * (state is not MemberState.FOLLOWING or not is_outside),
         {Place.IN_TREE: "", Place.UNKNOWN: "place unknown"}.get(place, place.value),
-        "writable" * member.baseline.is_writable,
+        # A former master's baseline can date from before its failure.
+        "writable" * (member.baseline.is_writable and member.role is not Role.MASTER),
     )
     return ", ".join(filter(None, words))

@@ -56,6 +56,30 @@ def test_a_replica_that_is_being_reloaded_does_not_replace_its_read_only_master(
         assert stays_writable(master), cluster.diagnostics()
 
 
+def test_a_master_is_replaced_soon_after_the_binary_logs_of_all_servers_were_reset(server_binary):
+    with self_healing_cluster(server_binary, 2, semi_sync="lossless") as cluster:
+        master, *replicas = cluster.servers
+        rows = commit(master, 50)
+        cluster.synchronise()
+        cluster.start_node(InstancePollSeconds=60, DurabilityPolicy="unmanaged")
+        required = cluster.until(lambda: cluster.record(master).get("RequiredGtids"))
+        for replica in replicas:
+            execute(replica, "STOP REPLICA", "RESET REPLICA")
+        for server in cluster.servers:
+            reset_binary_logs(cluster, server)
+        for replica in replicas:
+            if cluster.is_mariadb:
+                replica.execute("SET GLOBAL gtid_slave_pos = ''")
+            execute(replica, "START REPLICA")
+        rows |= commit(master)
+        poll(cluster, *cluster.servers * 2)
+        cluster.until(lambda: cluster.record(master)["RequiredGtids"] != required, 10)
+
+        master.kill()
+
+        assert rows_of(cluster.master()) == rows
+
+
 @pytest.mark.parametrize("has_crashed", [False, True])
 def test_a_promotion_that_leaves_a_stopped_channel_is_followed(server_binary, has_crashed):
     with self_healing_cluster(server_binary, 3) as cluster:

@@ -25,7 +25,9 @@ pytestmark = pytest.mark.long
 def cluster(server_binary):
     with self_healing_cluster(server_binary, 2) as cluster:
         back_up_servers(cluster, cluster.servers[:1])
-        cluster.start_node(InstancePollSeconds=1).wait_settled()
+        # The recommended setup of MySQL has no such query: the account is read from a replica's channel.
+        account = {} if cluster.is_mariadb else {"ReplicationCredentialsQuery": ""}
+        cluster.start_node(InstancePollSeconds=1, **account).wait_settled()
         cluster.await_record(*cluster.servers)
         yield cluster
 
@@ -133,3 +135,25 @@ def test_a_replica_is_split_off(cluster):
     master.kill()
     assert rows_of(cluster.master([other])) == rows
     assert is_writable(separate) and rows_of(separate) == rows | own
+
+
+def test_a_master_is_replaced_while_a_replica_loads_a_dump(cluster):
+    master, loading, other = cluster.servers
+    rows = commit(master)
+    cluster.synchronise()
+    run_command(cluster, "begin-downtime", "-i", loading.key, "-r", "reseed", "-u", "1h")
+    detach(loading)
+    if not cluster.is_mariadb:
+        loading.execute("SET GLOBAL super_read_only = 0")
+    loading.execute("CREATE TABLE app.loaded (id SERIAL)")
+    cluster.until(lambda: "detached" in {member["Place"] for member in cluster.record(master)["Members"]})
+
+    loading.execute("INSERT INTO app.loaded VALUES ()")
+    master.kill()
+
+    def is_replaced():
+        loading.execute("INSERT INTO app.loaded VALUES ()")
+        return is_writable(other)
+
+    cluster.until(is_replaced)
+    assert rows_of(other) == rows

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from enum import Enum
 from functools import cache
+from itertools import groupby
 from pathlib import Path
 
 __all__ = ["PROCEDURES", "ManualAction", "lines_of"]
@@ -41,13 +43,14 @@ def lines_of(procedure: str, addresses: Sequence[object]) -> Iterator[str | Manu
 
     ``addresses`` are those of db1, db2 and any further replicas. They are read anew for each line.
     """
-    for line in _code_by_title()[procedure]:
-        if line.startswith("#"):
-            yield next(action for action in ManualAction if line.startswith(action.value))
-            continue
-        command = line.removeprefix("orchestray -c ")
-        command = command.replace("db1:3306", str(addresses[0])).replace("db2:3306", str(addresses[1]))
-        if "db3:3306" in line:
-            yield from (command.replace("db3:3306", str(address)) for address in addresses[2:])
-        else:
-            yield command
+    for is_repeated, group in groupby(_code_by_title()[procedure], key=lambda line: "db3:3306" in line):
+        lines = list(group)
+        for third in addresses[2:] if is_repeated else [""]:
+            yield from (_parse(line, (*addresses[:2], third)) for line in lines)
+
+
+def _parse(line: str, addresses: Sequence[object]) -> str | ManualAction:
+    if line.startswith("#"):
+        return next(action for action in ManualAction if line.startswith(action.value))
+    command = line.removeprefix("orchestray -c ")
+    return re.sub(r"db([123]):3306", lambda name: str(addresses[int(name[1]) - 1]), command)

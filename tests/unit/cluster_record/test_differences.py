@@ -2,6 +2,7 @@
 
 import pytest
 
+from services.model.instance import ThreadState
 from services.views.cluster_records import summarize_member, view_record
 from tests.unit.planning.builders import key
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, OTHER_UUID, Site
@@ -42,8 +43,14 @@ def test_a_change_beside_a_writable_master_becomes_the_baseline():
     site = Site()
     site.set("a", read_only=False, **DETACHED)
     site.wait(1)
-    assert differences(site) == ""
+    assert differences(site) == f"{key('a')} is outside the tree of {key('m')}: it has no source"
     assert summarize_member(view_of(site).record.member(key("a"))) == "detached, writable"
+
+
+def test_a_stopped_replica_is_a_difference():
+    site = Site()
+    site.set("a", applier_state=ThreadState.STOPPED)
+    assert "does not replicate" in differences(site)
 
 
 def test_a_restored_master_is_shown_with_the_objection_of_the_write_gate():
