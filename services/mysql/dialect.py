@@ -344,7 +344,8 @@ class Dialect:
 _MYSQL_FILTERS = (
     "SELECT FILTER_NAME AS Variable_name, FILTER_RULE AS Value FROM performance_schema."
     "replication_applier_global_filters {} UNION ALL SELECT FILTER_NAME, FILTER_RULE FROM performance_schema."
-    "replication_applier_filters WHERE CHANNEL_NAME = '' AND CONFIGURED_BY = 'STARTUP_OPTIONS_FOR_CHANNEL'"
+    "replication_applier_filters WHERE CHANNEL_NAME = '' AND CONFIGURED_BY = 'STARTUP_OPTIONS_FOR_CHANNEL' "
+    "UNION ALL SELECT 'performance_schema', IF(@@global.performance_schema, 'ON', 'OFF')"
 )
 _MEMBER_ROLES_SINCE = (8, 0, 2)
 _ASSIGN_GTIDS_SINCE = (8, 0, 23)

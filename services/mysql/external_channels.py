@@ -19,7 +19,14 @@ from services.mysql.literals import is_quotable
 from services.mysql.poll_queries import Topic
 from services.mysql.replication_filters import filters_of, server_filters
 
-__all__ = ["are_external", "external_channel", "in_other_domains", "skipped_positions", "with_skipped"]
+__all__ = [
+    "are_external",
+    "external_channel",
+    "in_other_domains",
+    "is_later_position",
+    "skipped_positions",
+    "with_skipped",
+]
 
 _ID_LISTS = re.compile(r"Replicate_(\w+_Ids)")
 _ACCOUNT = re.compile(r"'[^'\\]*'@'[^'\\]*'")
@@ -95,6 +102,13 @@ def skipped_positions(rows: Sequence[Row]) -> tuple[tuple[str, str], ...]:
     logged, applied = (_by_domain(text(rows[0][name]) if rows else "") for name in ("logged", "applied"))
     pairs = ((logged[domain], gtid) for domain, gtid in applied.items() if domain in logged)
     return tuple(sorted(pair for pair in pairs if _sequence(pair[0]) < _sequence(pair[1])))
+
+
+def is_later_position(position: str, other: str) -> bool:
+    """Return whether a MariaDB position is ahead of another in some domain, and behind it in none."""
+    own = {domain: _sequence(gtid) for domain, gtid in _by_domain(position).items()}
+    leads = [own.get(domain, 0) - _sequence(gtid) for domain, gtid in _by_domain(other).items()]
+    return any(leads) and min(leads) >= 0
 
 
 def with_skipped(position: str, skipped: Iterable[tuple[str, str]]) -> tuple[str, ...]:

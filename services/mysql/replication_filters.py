@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from services.model.external_channel import Filters, ServerFilters
 from services.mysql.channel_columns import FILTER_COLUMNS
-from services.mysql.column_values import text
+from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
 from services.mysql.dialect import Dialect
 from services.mysql.literals import quoted_text
@@ -33,7 +33,9 @@ def server_filters(
 
     ``shown`` and ``origins`` are the results of `Dialect.server_filters` and `Dialect.startup_filters`.
     """
-    rules = _from_variables(shown) if dialect.server_filters else own
+    # MySQL shows them only with performance_schema, from 8.0 on. Otherwise, any of the channel's may be one.
+    are_shown = dialect.mariadb or named_values(shown).get("performance_schema") == "ON"
+    rules = _from_variables(shown) if are_shown else own
     if not rules:
         return ServerFilters()
     # MariaDB tells the origin only by variable, whichever channel it was last set for.

@@ -70,11 +70,14 @@ def _with_own_filters(server: Instance, cluster: Iterable[Instance]) -> tuple[Ex
     """Return the server's channels, without the server-wide filters that all the replicas have too."""
     others = [peer.replication_filters.split("; ") for peer in cluster if peer.is_replica]
 
-    def is_shared(filters: ServerFilters) -> bool:
-        return bool(others) and all("=".join(rule) in theirs for rule in filters.rules for theirs in others)
+    def unshared(filters: ServerFilters) -> ServerFilters:
+        rules = tuple(
+            rule for rule in filters.rules if not others or any("=".join(rule) not in own for own in others)
+        )
+        return replace(filters, rules=rules) if rules else ServerFilters()
 
     return tuple(
-        replace(channel, server_filters=ServerFilters()) if is_shared(channel.server_filters) else channel
+        replace(channel, server_filters=unshared(channel.server_filters))
         for channel in server.external_channels
     )
 
@@ -106,7 +109,7 @@ def detach_external_steps(
     names, is_master = source_names(channels), master == NO_KEY
     what = f"remove its channel to the external source {names}"
     if any(channel.server_filters.rules for channel in channels):
-        what += ", and its server-wide filters, which must not stay in its option file"
+        what += ", and any server-wide filters, which must not stay in its option file"
     step = Step(
         number=0,
         stage=0,

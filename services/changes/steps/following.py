@@ -28,6 +28,7 @@ from services.model.rejoin_state import missing_on_successor, why_gtid_state_inc
 from services.model.transactions import TransactionSet
 from services.mysql.channel_options import parse_channel_options
 from services.mysql.errors import ConnectError, StatementError
+from services.mysql.external_channels import is_later_position
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -110,7 +111,8 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
     if session.dialect.mariadb:
         if await session.is_read_only():
             await _refuse_if_ahead(step, env, session)
-            await _set_replica_position(step, session)
+            if not await _has_loaded_position(step, env, session):
+                await _set_replica_position(step, session)
         else:
             await wait_until_source_has(
                 step, env, parse_set(session, await _set_replica_position(step, session))
@@ -136,6 +138,16 @@ async def _missing_on_source(
         return ours - theirs  # the usual case, which needs no query
     (row,) = await session.read("SELECT @@global.server_id AS id")
     return missing_on_successor(ours, int(row["id"]), theirs)
+
+
+async def _has_loaded_position(step: Step, env: Environment, session: FencedSession) -> bool:
+    """Return whether a dump has advanced gtid_slave_pos beyond the binary logs, which describe older data."""
+    (row,) = await session.read(session.dialect.external_positions)
+    if env.state.skipped_positions or not is_later_position(row["applied"], row["logged"]):
+        return False
+    # A position that the source lacks is a leftover from before its binary logs were reset.
+    (source,) = await (await env.sessions.on(step.source)).read("SELECT @@global.gtid_binlog_state AS state")
+    return parse_set(session, source["state"]) >= parse_set(session, row["applied"])
 
 
 async def _set_replica_position(step: Step, session: FencedSession) -> str:

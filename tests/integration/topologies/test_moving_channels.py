@@ -37,9 +37,17 @@ def test_every_column_of_a_channel_is_classified(server_binary):
         assert {column for column in columns if classify(column) is ColumnKind.UNKNOWN} == set()
 
 
-def test_a_global_filter_moves_with_the_channel(mysqld):
+def restart_master(master, options):
+    master.options |= options
+    master.restart()
+    master.execute("SET GLOBAL read_only = 0")
+
+
+@pytest.mark.parametrize("performance_schema", ["ON", "OFF"])
+def test_a_global_filter_moves_with_the_channel(mysqld, performance_schema):
     with with_external_source(mysqld, 1) as (cluster, source):
         old, new = cluster.servers
+        restart_master(old, {"performance-schema": performance_schema})
         source.filter_server_wide(old)
         cluster.start_node(**source.settings).wait_settled()
 
@@ -57,9 +65,7 @@ def test_a_server_with_a_filter_in_its_option_file_gets_no_channel_to_the_cluste
 ):
     with with_external_source(server_binary, 2, channel) as (cluster, source):
         old, new, _ = cluster.servers
-        old.options["replicate-wild-do-table"] = "outside.%"
-        old.restart()
-        old.execute("SET GLOBAL read_only = 0")
+        restart_master(old, {"replicate-wild-do-table": "outside.%", "performance-schema": "ON"})
         cluster.start_node(**source.settings).wait_settled()
         if is_planned:
             refusal = assert_refused(cluster, source, old, new, "would skip the cluster")
