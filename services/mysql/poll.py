@@ -125,6 +125,10 @@ class PolledServer:
             await self._update_events(due, timeout)
         if self._has_become_writable:  # a new master that rejects clients must be reported at once
             await self._update(self._queries_for(Topic.MASTER_SETTINGS), timeout)
+        if (
+            self.dialect.mariadb and self._has_lasting_filters
+        ):  # a DBA who removes them expects a prompt result
+            await self._update(self._queries_for(Topic.STARTUP_FILTERS), timeout)
         counts = self._reader_counts()
         self._readers_changed = counts != self._readers or not counts
         self._readers = counts
@@ -172,6 +176,11 @@ class PolledServer:
     def _is_closed(self) -> bool:
         """Return whether a setting keeps applications out. A DBA who changes it expects a prompt result."""
         return self._last is not None and is_any_closed(self._last[1].master_settings)
+
+    @property
+    def _has_lasting_filters(self) -> bool:
+        channels = self._last[1].external_channels if self._last is not None else ()
+        return any(channel.server_filters.is_lasting for channel in channels)
 
     @property
     def _has_become_writable(self) -> bool:

@@ -125,7 +125,8 @@ async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession)
         source = await env.sessions.on(step.source)
     except ConnectError:
         return  # the new master is dead; as its replica, this server can be a failover candidate
-    if ahead := await _missing_on_source(session, await executed_on(session), await executed_on(source)):
+    # Only what it has logged counts. Its position may also cover what an external channel's filter skipped.
+    if ahead := await _missing_on_source(session, await _logged_on(session), await executed_on(source)):
         raise StepFailedError(
             step, f"accounts that bypass read_only wrote transactions that {step.source} lacks: {ahead}"
         )
@@ -146,8 +147,12 @@ async def _has_loaded_position(step: Step, env: Environment, session: FencedSess
     if env.state.skipped_positions or not is_later_position(row["applied"], row["logged"]):
         return False
     # A position that the source lacks is a leftover from before its binary logs were reset.
-    (source,) = await (await env.sessions.on(step.source)).read("SELECT @@global.gtid_binlog_state AS state")
-    return parse_set(session, source["state"]) >= parse_set(session, row["applied"])
+    return await _logged_on(await env.sessions.on(step.source)) >= parse_set(session, row["applied"])
+
+
+async def _logged_on(mariadb: FencedSession) -> TransactionSet:
+    (row,) = await mariadb.read("SELECT @@global.gtid_binlog_state AS state")
+    return parse_set(mariadb, row["state"])
 
 
 async def _set_replica_position(step: Step, session: FencedSession) -> str:

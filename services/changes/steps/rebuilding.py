@@ -38,7 +38,7 @@ _PLUGINS = (
     "SELECT PLUGIN_NAME AS name, PLUGIN_LIBRARY AS library FROM information_schema.PLUGINS "
     "WHERE PLUGIN_STATUS = 'ACTIVE'"
 )
-_LOADS_LIBRARIES_SINCE = (8, 0, 23)
+_LOADS_LIBRARIES_SINCE = (8, 0, 22)
 """From this version on, CLONE accepts a donor's plugin whose library the server could load."""
 _MUST_MATCH = (
     "SELECT @@version_compile_os, @@version_compile_machine, @@innodb_page_size, @@innodb_data_file_path, "

@@ -162,16 +162,16 @@ def test_a_master_is_replaced_while_a_replica_loads_a_dump(cluster):
 def test_a_rejoin_keeps_the_position_of_a_dump_that_was_loaded_over_older_binary_logs(mariadbd):
     with self_healing_cluster(mariadbd, 2) as cluster:
         master, reseeded, _ = cluster.servers
+        cluster.start_node(InstancePollSeconds=1, RejoinPolicy="report").wait_settled()
         rows = commit(master)
         cluster.synchronise()
+        cluster.await_record(*cluster.servers)
         detach(reseeded)
         master.execute("CREATE TABLE app.later (id INT)")
         position = f"SET GLOBAL gtid_slave_pos = '{master.variable('gtid_binlog_pos')}'"
         reseeded.execute("SET sql_log_bin = 0", "CREATE TABLE app.later (id INT)", position)
-        cluster.start_node(RejoinPolicy="report").wait_settled(cluster.servers[2:])
-        run_command(cluster, "discover", "-i", reseeded.key)
 
-        run_command(cluster, "rejoin", "-i", reseeded.key, "-d", master.key)
+        run_command(cluster, "rejoin", "-i", reseeded.key)
 
         rows |= commit(master)
         cluster.until(lambda: rows_of(reseeded) == rows)

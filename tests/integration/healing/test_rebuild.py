@@ -113,6 +113,20 @@ def test_two_rebuilds_from_one_donor_take_turns(mysqld):
 
 
 @long
+def test_a_server_is_rebuilt_from_a_donor_with_a_plugin_that_it_has_not_loaded(mysqld):
+    with self_healing_cluster(mysqld) as cluster:
+        _, donor, target = cluster.servers
+        donor.execute("SET GLOBAL super_read_only = 0", "INSTALL PLUGIN auth_socket SONAME 'auth_socket.so'")
+        cluster.start_node().wait_settled()
+        cluster.supervise()
+
+        done = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm")
+
+        assert done.returncode == 0, done.stderr
+        assert wait_for_rebuild_end(cluster)["State"] == "done"
+
+
+@long
 def test_unsafe_rebuilds_are_refused_and_an_empty_server_is_provisioned(mysqld):
     with self_healing_cluster(mysqld, 2, below_last=1) as cluster:
         master, first, middle, _ = cluster.servers

@@ -106,3 +106,32 @@ def test_a_blocked_galera_node_yields_the_writes_and_does_not_get_them_back(site
     site.until(lambda: site.lag_of(donor) == 0)
     site.write_and_await("after_the_lock")
     assert site.master_port() == writer
+
+
+@pytest.mark.parametrize("kind", ["single-primary"])
+def test_the_stopped_channel_that_a_secondary_keeps_for_connection_failover_is_no_finding(mysqld, kind):
+    with ExitStack() as endings:
+        site = WatchedGroup(kind, mysqld, endings, ExternalSourceFilters=[":1$"])
+        secondary = site.group.servers[1]
+        secondary.execute(
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = 1, "
+            "SOURCE_AUTO_POSITION = 1, SOURCE_CONNECTION_AUTO_FAILOVER = 1 FOR CHANNEL 'feed'"
+        )
+        site.node.api(f"discover/{secondary.key.hostname}/{secondary.port}")
+        site.write_and_await("after_the_channel")
+        assert "reset-replica" not in findings(site) and "ExternalSource" not in findings(site)
+        assert len(site.node.api("cluster/shop")) == 4
+
+
+@pytest.mark.parametrize("kind", ["single-primary", "galera"])
+def test_a_standby_of_a_read_only_member_is_not_promoted_while_its_group_takes_writes(site, kind):
+    source, writer, _ = site.group.servers
+    if kind == "galera":
+        source.execute("SET GLOBAL read_only = 1")
+    else:
+        source.execute(f"SELECT group_replication_set_as_primary('{writer.variable('server_uuid')}')")
+    with site.watching_only_the_replica() as node:
+        done = orchestray("-c", "promote-standby", "-i", str(site.replica.key), "-U", node.url)
+
+        assert "is in a group, whose other members may take writes" in done.stderr
+        assert site.replica.variable("read_only") == "1"

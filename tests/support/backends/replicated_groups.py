@@ -107,6 +107,21 @@ class WatchedGroup:
         self.master().execute(f"CREATE DATABASE {name}", timeout_seconds=30)
         self.until(lambda: self.replica.query(f"SHOW DATABASES LIKE '{name}'"))
 
+    @contextmanager
+    def watching_only_the_replica(self):
+        """Replace the node by one that treats the group as the external source of a standby."""
+        self.node.stop()
+        folder, patterns = short_directory(), [f":{server.port}$" for server in self.group.servers]
+        account = self.group.servers[0].account
+        node = Node(folder, settings_of(account, self.replica, ExternalSourceFilters=patterns))
+        try:
+            node.start()
+            node.wait_instances([self.replica])
+            yield node
+        finally:
+            node.destroy()
+            shutil.rmtree(folder, ignore_errors=True)
+
     def lag_of(self, server):
         return self.node.instances()[str(server.key)]["ReplicationLagSeconds"]["Int64"]
 
