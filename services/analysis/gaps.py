@@ -143,6 +143,11 @@ def _writable_replica_warning(instance: Instance, topology: Topology, policy: An
     cluster = topology.cluster_of(instance.key)
     if cluster is None or not policy.recovers_master(cluster.name, cluster.alias):
         return ""
+    if instance.master_key.is_detached and instance.cluster_record.master == instance.key:
+        return (  # setting it read-only would stop the cluster's writes
+            f"{instance.key} is the master, but has a detached channel from its time as a replica: remove it "
+            f"with `orchestray -c reset-replica -i {instance.key}`"
+        )
     return (
         f"{instance.key} is a replica and is writable: set it read-only (`orchestray -c set-read-only -i "
         f"{instance.key}`), and put read_only = ON in its option file"

@@ -164,3 +164,13 @@ def test_a_poll_from_before_a_takeover_does_not_mark_the_old_master_as_promoted(
     site.inventory.observe([refused], now=site.now, utc="2026-11-23T08:00:00Z")
     site.inventory.findings(site.now)
     assert site["a"].cluster_record.member(key("m")).state is MemberState.FOLLOWING
+
+
+def test_a_master_with_a_detached_channel_is_told_to_remove_it_and_not_to_stop_writes():
+    site = Site()
+    policy = site.inventory.policy
+    site.inventory.policy = replace(
+        policy, analysis=replace(policy.analysis, recovers_master=lambda *_: True)
+    )
+    site.set("m", master_key=key("//gone"), receiver_state=ThreadState.OTHER, using_oracle_gtid=True)
+    assert "reset-replica" in str(site.finding()) and "set-read-only" not in str(site.finding())
