@@ -35,7 +35,7 @@ _PROGRESS = "SELECT SUM(DATA) AS copied, SUM(ESTIMATE) AS total FROM performance
 _STATUS = "SELECT STATE AS state FROM performance_schema.clone_status WHERE BEGIN_TIME >= "
 _DONORS = "SHOW GLOBAL VARIABLES LIKE 'clone_valid_donor_list'"
 _PLUGINS = (
-    "SELECT PLUGIN_NAME AS name, PLUGIN_LIBRARY AS library FROM information_schema.PLUGINS "
+    "SELECT PLUGIN_NAME AS name, PLUGIN_LIBRARY AS so_name FROM information_schema.PLUGINS "
     "WHERE PLUGIN_STATUS = 'ACTIVE'"
 )
 _LOADS_LIBRARIES_SINCE = (8, 0, 22)
@@ -69,7 +69,7 @@ async def check_rebuild(step: Step, env: Environment) -> None:
         active, (settings[key],), grants, (row,) = await _query(
             env, key, _PLUGINS, _MUST_MATCH, SHOW_GRANTS, "SELECT @@version AS version"
         )
-        plugins[key] = {plugin["name"]: plugin["library"] for plugin in active}
+        plugins[key] = {plugin["name"]: plugin["so_name"] for plugin in active}
         versions.append(Version.parse(row["version"]).numbers)
         if "clone" not in plugins[key]:
             problems.append(

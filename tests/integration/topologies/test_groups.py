@@ -115,7 +115,7 @@ def test_the_stopped_channel_that_a_secondary_keeps_for_connection_failover_is_n
         secondary = site.group.servers[1]
         secondary.execute(
             "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = 1, "
-            "SOURCE_AUTO_POSITION = 1, SOURCE_CONNECTION_AUTO_FAILOVER = 1 FOR CHANNEL 'feed'"
+            "SOURCE_AUTO_POSITION = 1 FOR CHANNEL 'feed'"
         )
         site.node.api(f"discover/{secondary.key.hostname}/{secondary.port}")
         site.write_and_await("after_the_channel")

@@ -139,7 +139,8 @@ class WatchedGroup:
             locking.query(
                 "FLUSH TABLES WITH READ LOCK" if self.kind == "galera" else f"LOCK TABLES {name}.t READ"
             )
-            writer.execute(f"INSERT INTO {name}.t VALUES (1)")
+            # Galera's applier takes the first one from the queue before it waits for the lock.
+            writer.execute(*(f"INSERT INTO {name}.t VALUES ({number})" for number in range(3)))
             yield
 
     @contextmanager
