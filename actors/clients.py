@@ -125,3 +125,5 @@ class GatewayClient(ActorClient["Gateway"]):
 class ProbeClient(ActorClient["Probe"]):
     assign = _probe(lambda probe: probe.assign, seconds=2.0)
     poll = _probe(lambda probe: probe.poll, seconds=2.0)
+    hold = _probe(lambda probe: probe.hold, seconds=2.0)
+    prefer = _probe(lambda probe: probe.prefer, seconds=2.0)

@@ -4,6 +4,8 @@ A probe holds one connection per server and no essential state. If it dies, Ray 
 its assignment from Topology. Reports are batched: those without changes are delayed briefly, and while a call
 is in progress, only the latest report per server is queued. Each batch includes the assignment number, so
 that Topology can detect an outdated assignment.
+
+A probe with many servers paces its routine polls, and sends what a failover waits for in separate calls.
 """
 
 from __future__ import annotations
@@ -14,6 +16,8 @@ import os
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
 
 import structlog
 
@@ -31,9 +35,10 @@ from services.model.request_errors import NodeError
 from services.monitoring.transport.report_exchange import REPORTS_MAX, ReportSender, encode_reports
 from services.mysql.connection import Login
 from services.mysql.last_addresses import LastAddress
+from services.mysql.pacer import Pacer
 from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
 
-__all__ = ["Assignment", "Place", "Probe"]
+__all__ = ["Assignment", "Place", "Probe", "Sender"]
 
 _RETRY_SECONDS = 0.1
 _BATCH_SECONDS = 0.1
@@ -72,6 +77,19 @@ class Place:
     pid: int
 
 
+class Sender(NamedTuple):
+    """What a probe sends with each batch of reports."""
+
+    name: str
+    assignment: int
+    ray_node: str
+    sent_at: float
+    """On the monotonic clock of its Ray node."""
+    is_urgent: bool
+    slowdown: float
+    """`Pacer.slowdown`, or 0 if the probe has too few servers to pace them."""
+
+
 class Probe:
     """The probe actor. ``name`` is its Ray actor name, and ``label`` is shown in the Ray dashboard."""
 
@@ -88,10 +106,13 @@ class Probe:
         self._group_size = 1
         self._batch_timer: asyncio.TimerHandle | None = None
         self._lane = asyncio.Semaphore(DEAD_AT_ONCE)
-        self._due = asyncio.Event()
+        self._pacer = Pacer()
+        self._due, self._urgent_due = asyncio.Event(), asyncio.Event()
         self._assigning = asyncio.Lock()
         self._periodic = Periodic()
-        self._periodic.run(self._send)
+        self._periodic.run(partial(self._send, is_urgent=False))
+        self._periodic.run(partial(self._send, is_urgent=True))
+        self._periodic.run(self._pacer.run)
         self._figures = ProbeMetrics(label) if metrics_enabled() else None
         if self._figures is not None:
             self._periodic.every(PUBLISHED_SECONDS, self._figures.publish)
@@ -117,7 +138,9 @@ class Probe:
         if changed:
             self._lane = asyncio.Semaphore(assignment.policy.dead_at_once or DEAD_AT_ONCE)
         wanted = set(assignment.keys)
-        share_timers(len(wanted) >= _MANY_SERVERS)
+        has_many = len(wanted) >= _MANY_SERVERS
+        share_timers(has_many)
+        self._pacer.set_demand(len(wanted) if has_many else 0, assignment.policy.poll)
         if wanted != set(self._watchers):  # the dashboard shows each actor's log
             _log.info("polling servers", servers=[str(key) for key in assignment.keys])
         ended = [self._watchers.pop(key) for key in list(self._watchers) if changed or key not in wanted]
@@ -128,7 +151,7 @@ class Probe:
         for key, phase in zip(assignment.keys, self._phases(assignment), strict=True):
             if key not in self._watchers:
                 self._watchers[key] = Watcher(
-                    key, assignment.login, assignment.policy, self._report, self._lane
+                    key, assignment.login, assignment.policy, self._report, self._lane, self._pacer
                 )
                 if key in assignment.handed_over:
                     self._watchers[key].take_over(assignment.handed_over[key])
@@ -150,6 +173,15 @@ class Probe:
             if key in self._watchers:
                 self._watchers[key].check_now(burst=burst, light=light)
 
+    async def hold(self, seconds: float) -> None:
+        """Start no routine poll for this long."""
+        self._pacer.hold(seconds)
+
+    async def prefer(self, keys: frozenset[InstanceKey]) -> None:
+        """Slow down the polls of these servers last, because their clusters have findings."""
+        for key, watcher in self._watchers.items():
+            watcher.has_finding = key in keys
+
     async def _get_assignment(self) -> None:
         while self._assigned is None:
             assignment = None
@@ -163,9 +195,13 @@ class Probe:
     def _report(self, observation: Observation) -> None:
         if self._figures is not None:
             self._figures.polled(observation)
+        has_many = len(self._watchers) >= _MANY_SERVERS
+        if has_many and self._is_urgent(observation):
+            self._reports.add(observation, time.monotonic(), is_urgent=True)
+            self._urgent_due.set()
+            return
         news = self._reports.add(observation, time.monotonic())
         # There is no reason to wait once the whole polling group has reported.
-        has_many = len(self._watchers) >= _MANY_SERVERS
         is_complete = self._reports.queue_length >= (REPORTS_MAX if has_many else self._group_size)
         if news is ChangeLevel.STATE or observation.is_awaited or is_complete:
             self._due.set()
@@ -173,28 +209,38 @@ class Probe:
             seconds = _MANY_SERVERS_BATCH_SECONDS if has_many else _BATCH_SECONDS
             self._batch_timer = asyncio.get_running_loop().call_later(seconds, self._due.set)
 
-    async def _send(self) -> None:
-        while True:
-            await self._due.wait()
-            self._due.clear()
-            if self._batch_timer is not None:
+    def _is_urgent(self, seen: Observation) -> bool:
+        """Return whether a failover may wait for a report: a source has failed, or a request was answered."""
+        if seen.instance is not None:
+            return seen.is_awaited
+        return seen.key in self._watchers and self._watchers[seen.key].is_newly_failing_source
+
+    async def _send(self, *, is_urgent: bool) -> None:
+        due = self._urgent_due if is_urgent else self._due
+        while await due.wait():
+            if not is_urgent and (held := self._pacer.held_seconds):
+                await asyncio.sleep(held)
+            due.clear()
+            if self._batch_timer is not None and not is_urgent:
                 self._batch_timer.cancel()
                 self._batch_timer = None
             now = time.monotonic()
-            reports = self._reports.take(now)
+            reports = self._reports.take(now, is_urgent=is_urgent)
             if not reports:
                 continue
             number = self._assigned.number if self._assigned is not None else 0
+            slowdown = self._pacer.slowdown if len(self._watchers) >= _MANY_SERVERS else 0.0
+            sender = Sender(self._name, number, self._place.ray_node, now, is_urgent, slowdown)
             try:
-                lacking = await self._topology.report(
-                    self._name, encode_reports(reports), number, self._place.ray_node, now
-                )
+                lacking = await self._topology.report(encode_reports(reports), sender)
             except Exception as error:
-                self._reports.failed()
-                self._due.set()
+                self._reports.failed(is_urgent=is_urgent)
+                due.set()
                 if not isinstance(error, NodeError):
                     raise
                 await asyncio.sleep(_RETRY_SECONDS)
             else:
-                if self._reports.confirm_delivery(lacking):
-                    self._due.set()
+                if self._reports.confirm_delivery(lacking, is_urgent=is_urgent):
+                    due.set()
+            finally:
+                self._pacer.reported(time.monotonic() - now)

@@ -15,7 +15,7 @@ from actors.actor_names import TOPOLOGY_LOCK
 from actors.events import EventRecord
 from actors.gateway.push import Push
 from actors.logs import configure_logging
-from actors.probe import Assignment, Place
+from actors.probe import Assignment, Place, Sender
 from actors.spec import NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, retry_until_started
@@ -84,22 +84,12 @@ class TopologyActor:
         """Return the assignment for a newly started probe, or None if the probe is not currently needed."""
         return self._running.servers.polling.probes.assignment_of(name, place)
 
-    async def report(
-        self, name: str, reports: bytes, number: int, node_id: str, sent_at: float
-    ) -> tuple[InstanceKey, ...]:
+    async def report(self, reports: bytes, sender: Sender) -> tuple[InstanceKey, ...]:
         """Merge a probe's encoded reports, and return the servers for which it must send a full report.
 
-        ``number`` identifies the probe's assignment, and ``node_id`` its Ray node. ``sent_at`` is on that
-        node's monotonic clock. The call is idempotent.
+        The call is idempotent.
         """
-        servers = self._running.servers
-        servers.polling.probes.reported(name, number)
-        received = servers.delays.with_delay(
-            decode_reports(reports), name, node_id, sent_at=sent_at, now=time.monotonic()
-        )
-        changes, lacking = servers.merge(servers.polling.probes.accept(name, node_id, received))
-        await servers.handle_changes(changes)
-        return lacking
+        return await self._running.reports.receive(decode_reports(reports), sender)
 
     # for the Leader
 

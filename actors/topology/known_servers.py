@@ -33,7 +33,6 @@ from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_changes import Changes
 from services.monitoring.store_sync import StoreSync
-from services.monitoring.transport.report_delays import ReportDelays
 from services.node.hostnames import look_up, refresh_hostnames
 from services.policies.polling import login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
@@ -65,7 +64,6 @@ class KnownServers:
         self.inventory = inventory
         self.store_sync = store_sync
         self.polling = Polling(inventory, store_sync, settings, event)
-        self.delays = ReportDelays()
         self._settings = settings
         self._event = event
         self._spawn = spawn

@@ -7,10 +7,12 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
+from actors.packed import packed
 from actors.probe import Assignment
 from actors.probe_room import ProbeCapacity
 from actors.ray_nodes import host_probe_capacity, live_nodes, ray_nodes
 from actors.topology.probe_set import ProbeSet
+from services.analysis import AnalysisCode
 from services.config import Settings
 from services.host.times import utc_now
 from services.host.tls_files import read_copies
@@ -18,6 +20,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import ReportEvent
 from services.model.request_errors import NodeError
 from services.monitoring.inventory import Inventory
+from services.monitoring.poll_pace import HOLD_SECONDS, NOTICEABLE_SLOWDOWN
 from services.monitoring.store_sync import StoreSync
 from services.mysql.last_addresses import LastAddress
 from services.mysql.watcher import WatchPolicy
@@ -85,6 +88,26 @@ class Polling:
         settings = self._settings()
         silence = settings.InstancePollSeconds + _PROBE_SILENCE_SECONDS
         await self.probes.watch(silence, float(settings.RestartLeaderAfterSeconds))
+
+    async def hold(self) -> None:
+        """Pause routine work for a moment in a large fleet, because a failover needs the CPU."""
+        pace, now = self._inventory.pace, time.monotonic()
+        if (paced := pace.probes) and pace.try_hold(now):
+            await self.probes.call(paced, lambda probe: probe.hold(HOLD_SECONDS))
+
+    async def prefer_clusters_with_findings(self) -> None:
+        pace, topology = self._inventory.pace, self._inventory.last_topology
+        if pace.slowdown(time.monotonic()) < NOTICEABLE_SLOWDOWN:
+            return
+        found = self._inventory.last_findings.found.items()
+        names = (
+            name
+            for name, findings in found
+            if any(entry.analysis != AnalysisCode.NO_PROBLEM for entry in findings)
+        )
+        clusters = filter(None, map(topology.cluster_by_name, names))
+        keys = packed(frozenset(key for cluster in clusters for key in cluster.instance_keys))
+        await self.probes.call(pace.probes, lambda probe: probe.prefer(keys))
 
     async def check(self) -> None:
         """Report servers that are not being polled, and update outdated assignments. Called every second."""

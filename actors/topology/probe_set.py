@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import count
@@ -250,6 +250,11 @@ class ProbeSet:
             for name in by_probe
             if name in self._clients
         )
+        await asyncio.gather(*calls, return_exceptions=True)
+
+    async def call(self, names: Iterable[str], method: Callable[[ProbeClient], Awaitable[None]]) -> None:
+        """Call these probes, and ignore failures."""
+        calls = (method(self._clients[name]) for name in names if name in self._clients)
         await asyncio.gather(*calls, return_exceptions=True)
 
     # the fallback probe

@@ -17,11 +17,13 @@ from actors.packed import packed
 from actors.spec import Configuration, NodeSpec
 from actors.tasks import Periodic
 from actors.topology.gateway_set import GatewaySet
+from actors.topology.incoming_reports import IncomingReports
 from actors.topology.known_servers import KnownServers
 from actors.topology.masters import MasterReports
 from actors.topology.node_supervisor import NodeSupervisor
 from actors.topology.pushes import State
 from actors.topology.standby_replicas import StandbyReplicas
+from services.changes.cluster_view import ClusterView
 from services.config import ConfigurationError, Settings, changed_keys
 from services.config.credentials import Credentials
 from services.host.times import utc_now
@@ -41,6 +43,7 @@ from services.node.login_checks import LoginChecks
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
 from services.policies.polling import inventory_policy, login
+from services.recovery.reason_events import NotRecovered
 from services.registrations.topology_snapshots import PeriodicSnapshots
 from services.store.backend import backend_of
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
@@ -76,8 +79,8 @@ class RunningTopology:
         store_sync = StoreSync(store, inventory, self.event, in_raft=settings.RaftEnabled)
         self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
-        leader = LeaderClient()
-        self.findings = Findings(periodic.spawn, self.event, lambda view: leader.consider(packed(view)))
+        self._leader = LeaderClient()
+        self.findings = Findings(periodic.spawn, self.event, self._consider)
         self.servers = KnownServers(
             inventory,
             store_sync,
@@ -87,6 +90,7 @@ class RunningTopology:
             analyse=self.analyse,
             show=self.gateways.changed,
         )
+        self.reports = IncomingReports(self.servers, self._digest)
         self._supervisor = NodeSupervisor(
             spec, self.gateways, self.servers.polling, lambda: self.settings, self.event
         )
@@ -129,6 +133,7 @@ class RunningTopology:
         every(60.0, partial(servers.take_snapshots, PeriodicSnapshots(time.monotonic())))
         every(1.0, servers.polling.check)
         every(2.0, servers.polling.watch_probes)
+        every(5.0, servers.polling.prefer_clusters_with_findings)
         every(5.0, servers.synchronise)
         every(5.0, self._recovery_totals.update)
         self._supervisor.start(self._periodic)
@@ -145,8 +150,29 @@ class RunningTopology:
     def settings(self) -> Settings:
         return self._configuration.settings
 
+    async def _consider(self, view: ClusterView) -> NotRecovered:
+        """Pass a view to the Leader. If a failover is about to start, routine work makes way for it."""
+        cluster, inventory = view.cluster, self.servers.inventory
+        is_due = cluster.master_key not in self.findings.not_acted_upon and any(
+            finding.actionable and finding.analyzed_instance_key == cluster.master_key
+            for finding in view.findings
+        )
+        if is_due and inventory.policy.analysis.recovers_master(cluster.name, cluster.alias):
+            self._periodic.spawn(self.servers.polling.hold())
+        return await self._leader.consider(packed(view))
+
+    async def _make_way(self) -> None:
+        if held := self.servers.inventory.pace.held_seconds(time.monotonic()):
+            await asyncio.sleep(held)
+
+    def _digest(self) -> None:
+        self.servers.inventory.findings(time.monotonic(), ())
+        self.gateways.changed()
+
     async def _tick(self) -> None:
+        await self._make_way()
         servers = self.servers
+        servers.store_sync.measured.totals.poll_slowdown = servers.inventory.pace.slowdown(time.monotonic())
         servers.store_sync.apply_registrations(utc_now())
         self.analyse()
         self._update_warnings()
@@ -182,6 +208,7 @@ class RunningTopology:
     async def _work_off_backlog(self) -> None:
         """Continue postponed analyses, forever. Two thirds of the time remain for merging reports."""
         while await self._has_backlog.wait():
+            await self._make_way()
             self._has_backlog.clear()
             began = time.monotonic()
             self.analyse()

@@ -64,6 +64,8 @@ def _poll_metrics(node: Node) -> Iterator[Metric]:
     by_outcome = {outcome.value: polls[outcome.value] for outcome in CheckOutcome}
     yield counter("orchestray_polls_total", "Number of polls by outcome.", "outcome", by_outcome)
     yield histogram("orchestray_poll_duration_seconds", "Poll duration.", totals.poll_seconds)
+    slowdown = "Time between routine polls in poll intervals. Above 1, the node lacks CPU time."
+    yield gauge("orchestray_poll_slowdown", slowdown, totals.poll_slowdown)
     counts = Counter(instance.last_check_outcome.value for instance in topology.instances.values())
     yield gauges("orchestray_servers", "Number of servers by last poll outcome.", "outcome", dict(counts))
 

@@ -64,7 +64,7 @@ def run_or_compare(arguments: argparse.Namespace, run: Callable[[], Figures]) ->
     found = {side: defaultdict[str, list[float]](list) for side in checkouts}
     for number in range(1, (arguments.runs or _RUNS) + 1):
         for side in checkouts if number % 2 else reversed(checkouts):
-            with _nodes_from(checkouts[side]), _quiet_unless_failing(checkouts[side]):
+            with nodes_from(checkouts[side]), _quiet_unless_failing(checkouts[side]):
                 figures = run()
             for name, values in figures.items():
                 found[side][name] += values
@@ -78,7 +78,7 @@ def run_or_compare(arguments: argparse.Namespace, run: Callable[[], Figures]) ->
 
 
 def _version(checkout: Path) -> str:
-    with _nodes_from(checkout):
+    with nodes_from(checkout):
         done = orchestray("--version")
     if done.returncode:
         sys.exit(f"bench: {checkout} does not run with this checkout's packages:\n{done.stderr.strip()}")
@@ -86,7 +86,7 @@ def _version(checkout: Path) -> str:
 
 
 @contextlib.contextmanager
-def _nodes_from(checkout: Path) -> Iterator[None]:
+def nodes_from(checkout: Path) -> Iterator[None]:
     """Make the ``orchestray`` command import its source from this checkout."""
     before = os.environ.copy()
     os.environ["PYTHONPATH"] = str(checkout)

@@ -106,13 +106,13 @@ def _run(
         Fleet(templates, servers, arguments.per_cluster, arguments.responders) as fleet,
         ExitStack() as cleanups,
     ):
-        real = list(_real_clusters(arguments.real, own, accounts, cleanups))
+        real = list(real_clusters(arguments.real, own, accounts, cleanups))
         run = Run(arguments, fleet, real, own)
         run.measure()
     return run
 
 
-def _real_clusters(
+def real_clusters(
     number: int, folder: Path, accounts: Accounts, cleanups: ExitStack
 ) -> Iterator[MySQLTopology]:
     for index in range(number):

@@ -34,6 +34,7 @@ from services.monitoring.poll_changes import (
     partial_failure,
     privileges_message,
 )
+from services.monitoring.poll_pace import PollPace
 from services.monitoring.semi_sync_tracker import SemiSyncTracker
 from services.planning.semi_sync.commit_holders import after_promotion
 
@@ -59,6 +60,7 @@ class Inventory(NamedInstances):
         self._listed = ListedReplicas(self._known, self._names)
         self._identities: dict[str, ClusterIdentity] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
+        self.pace = PollPace()
         self.evidence = FailureEvidence(self._instances)
         self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
         self.cluster_records = ClusterRecordTracker(self._known, lambda: self._identities)

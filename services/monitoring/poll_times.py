@@ -56,12 +56,13 @@ class PollTimes:
     def has_report(self, key: InstanceKey) -> bool:
         return key in self._reported_at
 
-    def overdue(self, now: float, longest_interval: float) -> tuple[InstanceKey, ...]:
+    def overdue(self, now: float, longest_interval: float, slowdown: float = 1.0) -> tuple[InstanceKey, ...]:
         """Return the monitored servers for which no probe has reported for three poll intervals.
 
-        ``longest_interval`` is the maximum number of seconds between polls of an unreachable server.
+        ``longest_interval`` is the maximum number of seconds between polls of an unreachable server. Both
+        are stretched by the ``slowdown`` of an overloaded node, which has its own warning.
         """
-        latest, reports = now - self.policy.missed_seconds, self._reported_at
+        latest, reports = now - self.policy.missed_seconds * slowdown, self._reported_at
         late = [key for key, at in reports.items() if at < latest]
         if len(reports) < len(self._instances):
             unreported = self._instances.keys() - reports.keys()
@@ -73,7 +74,9 @@ class PollTimes:
             if self._instances[key].last_check_outcome in (CheckOutcome.OK, CheckOutcome.UNKNOWN):
                 return True
             at = reports.get(key, self._added_at.get(key, now))
-            return now - at > MISSED_POLLS * longest_interval  # unreachable servers are polled less often
+            return (
+                now - at > MISSED_POLLS * longest_interval * slowdown
+            )  # unreachable servers are polled less often
 
         return tuple(sorted(filter(is_overdue, late)))
 

@@ -51,7 +51,7 @@ class Exchange:
         self._reader = ReplyReader(known)
         reply: asyncio.Future[list[Result]] = self._loop.create_future()
         self._reply = reply
-        timer = call_later(self._loop, timeout, _fail, reply, NoReplyError)
+        timer = call_later(self._loop, timeout, self._on_timeout, reply)
         try:
             self._register()
             if self._socket.send(packet) < len(packet):
@@ -79,6 +79,11 @@ class Exchange:
         if not self._is_registered:
             self._loop.add_reader(self._fd, self._on_readable)
             self._is_registered = True
+
+    def _on_timeout(self, reply: asyncio.Future[list[Result]]) -> None:
+        if not reply.done():  # the reply may have arrived while this process waited for the CPU
+            self._on_readable()
+        _fail(reply, NoReplyError)
 
     def _on_readable(self) -> None:
         reply = self._reply

@@ -28,8 +28,10 @@ from services.mysql.classification import Classifier
 from services.mysql.commit_look import CommitSampler, is_writable_master
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, LostError, StatementError
+from services.mysql.fair_timeouts import FairTimeouts
 from services.mysql.lane import Lane
 from services.mysql.last_addresses import LastAddress, remember_address, remember_server
+from services.mysql.pacer import Pacer, Rank
 from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.server_identity import ReportedNameVerifier
 from services.mysql.server_socket import speaks_http
@@ -53,6 +55,9 @@ _FULL_AFTER_SECONDS = 1.0
 
 _STUCK_REPORT_SECONDS = 1.0
 
+_LONGEST_TURN_POLLS = 20
+"""A poll starts after this many intervals even if the pacer has not admitted it."""
+
 _REGRANT_SECONDS = 15.0
 """The lifetime of a connection that lacks privileges: a global GRANT applies only to new connections."""
 
@@ -67,7 +72,8 @@ Report = Callable[[Observation], None]
 class Watcher:
     """Monitors one server until ``stop`` is called, and passes the result of each check to ``report``.
 
-    All watchers of a process share ``lane``, which limits concurrent connections to unreachable servers.
+    All watchers of a process share ``lane``, which limits concurrent connections to unreachable servers, and
+    ``pacer``, which delays routine polls while the process is overloaded.
     """
 
     def __init__(
@@ -77,8 +83,13 @@ class Watcher:
         policy: WatchPolicy,
         report: Report,
         lane: asyncio.Semaphore | None = None,
+        pacer: Pacer | None = None,
     ) -> None:
         self.key = key
+        self.has_finding = False
+        """Whether its cluster has a finding, which makes its polls the last to slow down."""
+        self._pacer = pacer or Pacer()
+        self._timeouts = FairTimeouts(self._pacer)
         self._lane = Lane(lane or asyncio.Semaphore(DEAD_AT_ONCE))
         self._login = login
         self._policy = policy
@@ -115,6 +126,11 @@ class Watcher:
     def is_classifying(self) -> bool:
         """Return whether the server is up but the configured detection queries have not run on it yet."""
         return bool(self._policy.queries) and self._reported is not None and not self._classifier.has_run
+
+    @property
+    def is_newly_failing_source(self) -> bool:
+        """Return whether the server has replicas, and has not failed more than one burst of checks."""
+        return self._has_replicas and self._failures < len(BURST_SECONDS)
 
     def take_over(self, last: LastAddress) -> None:
         """Continue another process's watch: the first check has the short timeout of a verification."""
@@ -178,6 +194,7 @@ class Watcher:
             requested, self._is_requested = self._is_requested, False
             is_limited = self._failures and not (is_urgent or self._burst or self._fast_reconnect)
             is_in_lane = is_limited and await self._lane.enter()
+            late_before = self._pacer.late_seconds
             try:
                 observation = await self._check(light=light and not requested, is_requested=requested)
             except Exception as error:
@@ -189,6 +206,10 @@ class Watcher:
             finally:
                 if is_in_lane:
                     self._lane.leave()
+            if not self._timeouts.is_evidence(observation, late_before):
+                self._is_requested |= requested
+                self._burst = self._burst or [0.0] * is_urgent
+                continue
             if _is_conclusive(observation):
                 self._burst = []
             # Always report the last check of a burst, even if the next burst has been requested meanwhile.
@@ -205,8 +226,18 @@ class Watcher:
                     self._burst = list(BURST_SECONDS[1:])
             if not self._burst:
                 pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
-                self._light = False
+                is_routine, self._light = not (self._light or self._fast_reconnect), False
                 await self._wait_for_next_poll(pause)
+                if is_routine and not self._wake.rings:
+                    await self._wait_for_turn()
+
+    async def _wait_for_turn(self) -> None:
+        rank = Rank.HAS_FINDING if self.has_finding and not self._failures else _rank_of(self._reported)
+        if (turn := self._pacer.queue(self._wake.wake_up, rank)) is not None:
+            try:
+                await self._wait_for_next_poll(_LONGEST_TURN_POLLS * self._policy.poll)
+            finally:
+                turn.cancel()
 
     def _interval(self) -> float:
         if self._failures and self._fast_reconnect:
@@ -225,7 +256,8 @@ class Watcher:
             if server is None or not self._has_replicas:
                 await self._wake.wait(left)
                 continue
-            await self._wake.wait(min(left, self._policy.ping_interval))
+            since_contact = time.monotonic() - (self._contact_at or 0.0)
+            await self._wake.wait(min(left, self._policy.ping_interval - since_contact))
             if self._wake.rings or until - time.monotonic() <= 0:
                 return
             await self._ping(server)
@@ -235,7 +267,7 @@ class Watcher:
 
         The ping and the connection attempt each time out after one heartbeat. A failed attempt is reported.
         """
-        heartbeat = self._policy.ping_timeout
+        heartbeat, late_before = self._policy.ping_timeout * self._timeouts.factor, self._pacer.late_seconds
         connecting: asyncio.Future[Connection] | None = None
         began = time.monotonic()  # a failure is dated from the start of the ping
 
@@ -255,12 +287,17 @@ class Watcher:
                 try:
                     await connecting
                 except ConnectError as error:
-                    self._emit(self._failure(error.outcome, error.reason, began, errno=error.errno))
+                    self._emit_connect_error(error, began, late_before)
         finally:
             late.cancel()
             if connecting is not None:
                 connecting.add_done_callback(_close_test_connection)
                 connecting.cancel()
+
+    def _emit_connect_error(self, error: ConnectError, began: float, late_before: float) -> None:
+        failure = self._failure(error.outcome, error.reason, began, errno=error.errno)
+        if self._timeouts.is_evidence(failure, late_before):
+            self._emit(failure)
 
     def _on_closed_by_server(self) -> None:
         self._contact_at = time.monotonic()  # the server process was running until now
@@ -374,8 +411,9 @@ class Watcher:
         if self._server is None:
             # While verifying a failure, allow a previously reachable server only one heartbeat to connect.
             timeout = policy.heartbeat if self._has_responded and self._burst else policy.connect_timeout
+            timeout = min(timeout, policy.connect_timeout) * self._timeouts.factor
             self._server = await PolledServer.connect(
-                self.key, self._login, timeout=min(timeout, policy.connect_timeout), policy=policy.discovery
+                self.key, self._login, timeout=timeout, policy=policy.discovery
             )
         side_check: asyncio.Task[None] | None = None
 
@@ -408,11 +446,14 @@ class Watcher:
         """
         started_at = reported_at = time.monotonic()
         while True:
-            began = time.monotonic()
+            if not self._has_replicas and (held := self._pacer.held_seconds):
+                await asyncio.sleep(held)
+            began, late_before = time.monotonic(), self._pacer.late_seconds
             try:
-                second = await Connection.open(self.key, self._login, timeout=self._policy.heartbeat)
+                timeout = self._policy.heartbeat * self._timeouts.factor
+                second = await Connection.open(self.key, self._login, timeout=timeout)
             except ConnectError as error:
-                self._emit(self._failure(error.outcome, error.reason, began, errno=error.errno))
+                self._emit_connect_error(error, began, late_before)
                 if not self._has_replicas:  # no failover waits for it, and hundreds may be down at once
                     await self._wake.wait(self._policy.poll - self._policy.heartbeat)
             else:
@@ -445,6 +486,11 @@ def _close_test_connection(connected: asyncio.Future[Connection]) -> None:
 def _is_source(instance: Instance) -> bool:
     """Return whether the server has replicas, or is a semi-sync master that may gain one at any moment."""
     return bool(instance.replicas) or (instance.semi_sync_master_enabled and not instance.read_only)
+
+
+def _rank_of(server: Instance | None) -> Rank:
+    is_plain = server is not None and server.is_replica and not server.semi_sync_replica_enabled
+    return Rank.CANNOT_ACKNOWLEDGE if server and is_plain and not server.replicas else Rank.ORDINARY
 
 
 def _is_conclusive(observation: Observation) -> bool:

@@ -17,6 +17,7 @@ from services.model.plurals import name_list
 from services.model.watched_backend import backend_warning
 from services.monitoring.cluster_aliases import alias_warnings
 from services.monitoring.inventory import Inventory
+from services.monitoring.poll_pace import NOTICEABLE_SLOWDOWN
 from services.node.certificates import expiring_certificates
 from services.node.feature_grants import missing_feature_grants
 from services.policies.polling import watch_policy
@@ -29,7 +30,7 @@ _NAMED_MAX = 3
 
 
 def unpolled_keys(inventory: Inventory, settings: Settings, now: float) -> tuple[InstanceKey, ...]:
-    return inventory.polls.overdue(now, watch_policy(settings).longest_interval)
+    return inventory.polls.overdue(now, watch_policy(settings).longest_interval, inventory.pace.slowdown(now))
 
 
 def unpolled_servers(inventory: Inventory, settings: Settings, now: float) -> Iterable[str]:
@@ -40,6 +41,16 @@ def unpolled_servers(inventory: Inventory, settings: Settings, now: float) -> It
         yield (
             f"these servers were not polled for {inventory.policy.missed_seconds:g} s, so a failure would "
             f"go unnoticed: {names} (this clears when their probes report; if not, check this host's load)"
+        )
+
+
+def slow_polls(inventory: Inventory, settings: Settings, now: float) -> Iterable[str]:
+    slowdown = inventory.pace.slowdown(now)
+    if slowdown >= NOTICEABLE_SLOWDOWN:
+        yield (
+            f"the node lacks CPU time, so routine polls are about {round(slowdown)} times slower than "
+            f"InstancePollSeconds ({settings.InstancePollSeconds}); masters are still checked at every "
+            "heartbeat: give the node more CPU, or add a Ray worker"
         )
 
 
@@ -104,6 +115,7 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
 CHECKS: tuple[Check, ...] = (
     _warn_observe_only,
     unpolled_servers,
+    slow_polls,
     refused_logins,
     missing_feature_grants,
     alias_warnings,

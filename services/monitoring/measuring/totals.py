@@ -34,7 +34,7 @@ class Histogram:
 
 @dataclass(slots=True)
 class Totals:
-    """Counters that only increase, except ``unacknowledged``. Recoveries are keyed by type and result."""
+    """Counters that only increase, except two. Recoveries are keyed by type and result."""
 
     polls: Counter[str] = field(default_factory=Counter)
     """The number of polls for each `CheckOutcome`."""
@@ -46,6 +46,7 @@ class Totals:
     """The number of recoveries that included each kind of step."""
     stage_seconds: dict[str, float] = field(default_factory=dict)
     unacknowledged: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    poll_slowdown: float = 1.0
 
     def poll(self, outcome: str, seconds: float) -> None:
         self.polls[outcome] += 1

@@ -5,12 +5,13 @@ Without that time, an old poll would look as if it had been made after a change 
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 
 from services.model.poll_reports import DeltaReport, FullReport, Report
 from services.monitoring.transport.report_exchange import Sent
 
-__all__ = ["ReportDelays"]
+__all__ = ["ReportDelays", "with_delay"]
 
 _NEGLIGIBLE_SECONDS = 0.005
 _DRIFT = 0.001
@@ -23,28 +24,28 @@ class ReportDelays:
     def __init__(self) -> None:
         self._last: dict[str, tuple[str, float, float]] = {}
         """By probe: its host, our clock minus its clock, and the arrival time of its last report."""
+        self._arrived_at: dict[tuple[str, bool], float] = {}
+        """By probe and lane."""
 
-    def with_delay(
-        self, reports: list[Sent], probe: str, host: str, *, sent_at: float, now: float
-    ) -> list[Sent]:
-        """Add the delay to the ages of the polls that a probe sent at ``sent_at`` on its own clock."""
-        delay = self._delay(probe, host, sent_at, now)
-        return (
-            reports
-            if delay < _NEGLIGIBLE_SECONDS
-            else [(key, _aged(report, delay)) for key, report in reports]
-        )
-
-    def _delay(self, probe: str, host: str, sent_at: float, now: float) -> float:
-        known_host, offset, arrived_at = self._last.get(probe, ("", 0.0, 0.0))
+    def delay(self, probe: str, host: str, *, sent_at: float, now: float, is_urgent: bool = False) -> float:
+        """Return the delay of reports that a probe sent at ``sent_at`` on its own clock."""
+        known_host, offset, measured_at = self._last.get(probe, ("", 0.0, 0.0))
         if known_host != host:
             offset = now - sent_at
         else:
-            # A probe waits for a reply before it sends again, which limits the error if its clock jumps.
-            earliest = max(offset + _DRIFT * (now - arrived_at), arrived_at - sent_at)
+            # A lane waits for a reply before it sends again, which limits the error if the clock jumps.
+            arrived_at = self._arrived_at.get((probe, is_urgent), -math.inf)
+            earliest = max(offset + _DRIFT * (now - measured_at), arrived_at - sent_at)
             offset = min(earliest, now - sent_at)
-        self._last[probe] = host, offset, now
+        self._last[probe], self._arrived_at[probe, is_urgent] = (host, offset, now), now
         return now - sent_at - offset
+
+
+def with_delay(reports: list[Sent], seconds: float) -> list[Sent]:
+    """Add a delay to the ages of the polls."""
+    if seconds < _NEGLIGIBLE_SECONDS:
+        return reports
+    return [(key, _aged(report, seconds)) for key, report in reports]
 
 
 def _aged(report: Report, seconds: float) -> Report:

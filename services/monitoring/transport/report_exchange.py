@@ -2,6 +2,8 @@
 
 Either process may be killed, and calls may fail or be delivered twice. If the reader lacks the base report
 for a delta, it returns the server's key, and the sender follows up with a full report.
+
+Urgent reports have a lane of their own, with one call at a time, so they can overtake routine ones.
 """
 
 from __future__ import annotations
@@ -34,6 +36,8 @@ _MINOR_REPORTS_MAX = 800
 """The separate limit for routine reports, which are cheap to merge and must not starve in a mass failure."""
 _MINOR_PER_MAJOR = 3
 """Each report of a change displaces this many routine ones, so that the next changes need not wait long."""
+_OVERTAKEN_MAX = 2**32
+"""A report whose number is lower than the last one by less than this is from the same sender, and older."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,54 +76,71 @@ class ReportSender:
         self._numbers = count(secrets.randbits(62))  # avoids collisions with other probes and earlier runs
         self._sent: dict[InstanceKey, tuple[int, Observation]] = {}
         self._waiting: dict[InstanceKey, _QueuedObservation] = {}
-        self._in_flight: dict[InstanceKey, _QueuedObservation] = {}
+        self._urgent: dict[InstanceKey, _QueuedObservation] = {}
+        self._in_flight: tuple[dict[InstanceKey, _QueuedObservation], ...] = {}, {}
+        """The routine and the urgent reports whose delivery is not confirmed."""
         self._has_backlog = False
 
-    def add(self, observation: Observation, now: float) -> ChangeLevel:
+    def add(self, observation: Observation, now: float, *, is_urgent: bool = False) -> ChangeLevel:
         """Queue an observation, and return how significantly it differs from the last one sent."""
-        sent = self._sent.get(observation.key)
+        key = observation.key
+        sent = self._sent.get(key)
         delta = difference(sent[1], observation) if sent is not None else None
-        self._waiting[observation.key] = _QueuedObservation(observation, now, delta)
+        if is_urgent or key in self._urgent:
+            self._waiting.pop(key, None)
+            # A delta could overtake its base.
+            self._urgent[key] = _QueuedObservation(
+                observation, now, None if key in self._in_flight[0] else delta
+            )
+        else:
+            self._waiting[key] = _QueuedObservation(observation, now, delta)
         return ChangeLevel.STATE if delta is None else delta[0]
 
     @property
     def queue_length(self) -> int:
         return len(self._waiting)
 
-    def take(self, now: float) -> list[Sent]:
-        """Return the next batch of reports. Call `confirm_delivery` or `failed` before taking another."""
-        keys = list(self._waiting)
+    def take(self, now: float, *, is_urgent: bool = False) -> list[Sent]:
+        """Return a lane's next batch. Call `confirm_delivery` or `failed` before taking another from it."""
+        queue, in_flight = self._urgent if is_urgent else self._waiting, self._in_flight[is_urgent]
+        keys = list(queue)
         if len(keys) > REPORTS_MAX:
-            minor = [key for key, waiting in self._waiting.items() if waiting.is_minor]
-            major = [key for key, waiting in self._waiting.items() if not waiting.is_minor]
-            major.sort(key=lambda key: not self._waiting[key].observation.is_awaited)
+            minor = [key for key, waiting in queue.items() if waiting.is_minor]
+            major = [key for key, waiting in queue.items() if not waiting.is_minor]
+            major.sort(key=lambda key: not queue[key].observation.is_awaited)
             keys = major[:REPORTS_MAX]
             keys += minor[: _MINOR_REPORTS_MAX - _MINOR_PER_MAJOR * len(keys)]
-        self._in_flight = {key: self._waiting.pop(key) for key in keys}
-        self._has_backlog = bool(self._waiting)
-        return [(key, self._build_report(key, waiting, now)) for key, waiting in self._in_flight.items()]
+        in_flight.clear()
+        in_flight.update((key, queue.pop(key)) for key in keys)
+        if not is_urgent:
+            self._has_backlog = bool(queue)
+        return [(key, self._build_report(key, waiting, now)) for key, waiting in in_flight.items()]
 
-    def confirm_delivery(self, lacking: Collection[InstanceKey]) -> bool:
+    def confirm_delivery(self, lacking: Collection[InstanceKey], *, is_urgent: bool = False) -> bool:
         """Confirm delivery, requeue the servers in ``lacking``, and return whether more must be sent."""
-        self._requeue_in_full(lacking)
-        self._in_flight = {}
-        return bool(lacking) or self._has_backlog
+        self._requeue_in_full(lacking, is_urgent=is_urgent)
+        return bool(self._urgent) if is_urgent else bool(lacking) or self._has_backlog
 
-    def failed(self) -> None:
+    def failed(self, *, is_urgent: bool = False) -> None:
         """Requeue the whole batch as full reports, because it is unknown which of them arrived."""
-        self._requeue_in_full(self._in_flight)
-        self._in_flight = {}
+        self._requeue_in_full(self._in_flight[is_urgent], is_urgent=is_urgent)
 
     def keep(self, keys: Collection[InstanceKey]) -> None:
         """Drop the state of all servers except ``keys``, which are the ones still monitored."""
         self._sent = {key: sent for key, sent in self._sent.items() if key in keys}
 
-    def _requeue_in_full(self, keys: Iterable[InstanceKey]) -> None:
+    def _requeue_in_full(self, keys: Iterable[InstanceKey], *, is_urgent: bool) -> None:
+        in_flight = self._in_flight[is_urgent]
         for key in keys:
-            self._sent.pop(key, None)
-            newest = self._waiting.get(key) or self._in_flight.get(key)
-            if newest is not None:
-                self._waiting[key] = replace(newest, delta=None)
+            _, last_sent = self._sent.pop(key, (0, None))
+            if queue := next((queue for queue in (self._urgent, self._waiting) if key in queue), None):
+                queue[key] = replace(queue[key], delta=None)
+            elif key in in_flight and last_sent in (
+                None,
+                in_flight[key].observation,
+            ):  # else it was overtaken
+                (self._urgent if is_urgent else self._waiting)[key] = replace(in_flight[key], delta=None)
+        in_flight.clear()
 
     def _build_report(self, key: InstanceKey, waiting: _QueuedObservation, now: float) -> Report:
         seen, age = waiting.observation, waiting.observation.age_seconds + now - waiting.since
@@ -157,6 +178,8 @@ class ReportReader:
         differences: list[tuple[InstanceKey, DeltaReport]] = []
         lacking: list[InstanceKey] = []
         for key, report in reports:
+            if 0 < self._last.get(key, 0) - report.number < _OVERTAKEN_MAX:
+                continue
             if isinstance(report, FullReport):
                 whole.append(report.observation)
             elif self._last.get(key) in (report.base, report.number):  # number matches on a redelivery

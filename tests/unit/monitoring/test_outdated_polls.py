@@ -7,7 +7,7 @@ import pytest
 from services.analysis import AnalysisCode
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.poll_reports import DeltaReport
-from services.monitoring.transport.report_delays import ReportDelays
+from services.monitoring.transport.report_delays import ReportDelays, with_delay
 from tests.unit.planning.builders import key
 from tests.unit.planning.recorded_site import Site
 
@@ -62,7 +62,7 @@ def test_an_unreachable_replica_does_not_hold_back_the_finding_of_a_dead_master(
 
 def reported_age(delays, sent_at, now, host="worker"):
     reports = [(key("a"), DeltaReport(1, 1, 0.0, 0.0, 0, ()))]
-    return delays.with_delay(reports, "probe", host, sent_at=sent_at, now=now)[0][1].age_seconds
+    return with_delay(reports, delays.delay("probe", host, sent_at=sent_at, now=now))[0][1].age_seconds
 
 
 def test_a_reports_delay_is_added_to_its_age_despite_a_clock_offset():
