@@ -151,7 +151,7 @@ class Probe:
         for key, phase in zip(assignment.keys, self._phases(assignment), strict=True):
             if key not in self._watchers:
                 self._watchers[key] = Watcher(
-                    key, assignment.login, assignment.policy, self._report, self._lane, self._pacer
+                    key, assignment.login, assignment.policy, self._report, self._lane, pacer=self._pacer
                 )
                 if key in assignment.handed_over:
                     self._watchers[key].take_over(assignment.handed_over[key])

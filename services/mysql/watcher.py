@@ -83,6 +83,7 @@ class Watcher:
         policy: WatchPolicy,
         report: Report,
         lane: asyncio.Semaphore | None = None,
+        *,
         pacer: Pacer | None = None,
     ) -> None:
         self.key = key
@@ -217,19 +218,20 @@ class Watcher:
             if requested or ends_burst or not (self._burst and self._is_unchanged(observation)):
                 is_awaited = requested or is_urgent
                 self._emit(replace(observation, is_awaited=True) if is_awaited else observation)
-            if observation.outcome is CheckOutcome.OK:
-                self._failures = 0
-            else:
-                self._failures += 1
-                is_confirmed = not self._has_replicas and observation.age_seconds >= self._policy.read_timeout
-                if self._failures == 1 and not (self._burst or is_confirmed or _is_conclusive(observation)):
-                    self._burst = list(BURST_SECONDS[1:])
+            self._count_failure(observation)
             if not self._burst:
                 pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
                 is_routine, self._light = not (self._light or self._fast_reconnect), False
                 await self._wait_for_next_poll(pause)
                 if is_routine and not self._wake.rings:
                     await self._wait_for_turn()
+
+    def _count_failure(self, observation: Observation) -> None:
+        """Count consecutive failures, and verify the first one with a burst."""
+        self._failures = 0 if observation.outcome is CheckOutcome.OK else self._failures + 1
+        is_confirmed = not self._has_replicas and observation.age_seconds >= self._policy.read_timeout
+        if self._failures == 1 and not (self._burst or is_confirmed or _is_conclusive(observation)):
+            self._burst = list(BURST_SECONDS[1:])
 
     async def _wait_for_turn(self) -> None:
         rank = Rank.HAS_FINDING if self.has_finding and not self._failures else _rank_of(self._reported)

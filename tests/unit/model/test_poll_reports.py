@@ -267,3 +267,24 @@ def test_routine_reports_do_not_starve_behind_changes() -> None:
             Observation(key=key, outcome=CheckOutcome.REFUSED if number < 1000 else CheckOutcome.LOST), 1.0
         )
     assert [key for key, _ in sender.take(1.0)] == keys[1000:1200] + keys[:200]
+
+
+@pytest.mark.parametrize("is_routine_lost", [False, True])
+@pytest.mark.parametrize("routine", [polled(read_only=True), polled(executed_gtid_set="u:1-9")])
+def test_a_routine_report_does_not_undo_the_urgent_one_that_has_overtaken_it(routine, is_routine_lost):
+    exchange = Exchange()
+    exchange.observe(polled())
+    exchange.send()
+    exchange.observe(routine)
+    slow = exchange.sender.take(0.0)
+    exchange.sender.add(refused(), 0.0, is_urgent=True)
+    assert not exchange.read(exchange.sender.take(0.0, is_urgent=True))
+    exchange.sender.confirm_delivery((), is_urgent=True)
+
+    if is_routine_lost:
+        exchange.sender.failed()
+        exchange.send()
+    else:
+        assert not exchange.read(slow)
+
+    assert exchange.known[A] == refused()
