@@ -100,11 +100,24 @@ def plan_rejoin(
         old, new = servers.server(deposed), servers.server(successor)
         *prepare, join = attach_steps(old, new, servers, rules)
         if old.is_replica and old.receiver_state is not ThreadState.STOPPED:
-            return Refusal.because(_already_replicating_message(old, new))
+            if not _is_below_dead_predecessor(old, new, servers):
+                return Refusal.because(_already_replicating_message(old, new))
+            prepare.insert(0, step(old, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"))
         _check_can_rejoin(old, new, servers, had)
     except (MoveRefusedError, GtidSyntaxError) as error:
         return Refusal.because(str(error))
     return Plan(name=REJOIN, subject=old.key, steps=in_sequence((*prepare, replace(join, gtid_set=had))))
+
+
+def _is_below_dead_predecessor(server: Instance, master: Instance, servers: Servers) -> bool:
+    """Return whether a server had rejoined the previous master just before that was replaced too."""
+    source = next((peer for peer in servers if peer.key == server.master_key), None)
+    return (
+        source is not None
+        and not source.is_last_check_valid
+        and source.cluster_id == master.cluster_id
+        and source.cluster_name != master.cluster_name
+    )
 
 
 def _already_replicating_message(server: Instance, master: Instance) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.walks.commands import Commands
@@ -47,6 +48,8 @@ async def run_procedure(
             error = await commands.run(line)
             if "the disk is full" in error:  # the procedure gives those writes up anyway
                 error = await commands.run(f"{line} --accept-loss")
+            if name == PROMOTE and (rebuild := re.search(r"lacks: .*`orchestray -c (rebuild .+)`", error)):
+                error = await commands.run(rebuild[1])  # as the procedure says
             if error:
                 raise BrokenPromiseError(f"rule 3: `{line}` fails in the procedure to {name}: {error}")
     if name == PROMOTE and not site.walk.is_managed:
