@@ -66,6 +66,8 @@ class Judge:
                     f"rule 1: {host.name} is made writable without acknowledged writes: "
                     f"{self._describe_rows(lacking)}"
                 )
+        if host is not self.master:  # a failover ends the downtime of its successor
+            self.pauses.pop(("end-downtime", host), None)
         self.counts["reopenings" if host is self.master else "promotions"] += 1
         self.made_master(host)
 

@@ -48,8 +48,10 @@ async def run_procedure(
             error = await commands.run(line)
             if "the disk is full" in error:  # the procedure gives those writes up anyway
                 error = await commands.run(f"{line} --accept-loss")
-            if name == PROMOTE and (rebuild := re.search(r"lacks: .*`orchestray -c (rebuild .+)`", error)):
-                error = await commands.run(rebuild[1])  # as the procedure says
+            if line.startswith("rejoin") and (
+                rebuild := re.search(r"lacks: .*`orchestray -c (rebuild .+)`", error)
+            ):
+                error = await commands.run(rebuild[1])  # as the manual says
             if error:
                 raise BrokenPromiseError(f"rule 3: `{line}` fails in the procedure to {name}: {error}")
     if name == PROMOTE and not site.walk.is_managed:
