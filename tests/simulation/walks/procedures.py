@@ -51,9 +51,17 @@ async def run_procedure(
             if line.startswith("rejoin") and (
                 rebuild := re.search(r"lacks: .*`orchestray -c (rebuild .+)`", error)
             ):
-                error = await commands.run(rebuild[1])  # as the manual says
+                error = await _rebuild_as_advised(commands, rebuild[1])  # as the manual says
             if error:
                 raise BrokenPromiseError(f"rule 3: `{line}` fails in the procedure to {name}: {error}")
     if name == PROMOTE and not site.walk.is_managed:
         chosen.semi_sync = site.configured_semi_sync
         judge.intervened(chosen)
+
+
+async def _rebuild_as_advised(commands: Commands, rebuild: str) -> str:
+    """Run a rebuild. In a pair, its refusal first names the command that lets the master's commits proceed."""
+    error = await commands.run(rebuild)
+    if unblock := re.search(r"`orchestray -c (disable-semi-sync-master [^`]+)`", error):
+        return await commands.run(unblock[1]) or await commands.run(rebuild)
+    return error
