@@ -244,7 +244,9 @@ def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries
 def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
         raise MoveRefusedError(rejoin_advice(old, new))
-    if not is_master_in_service(new) or (new.is_replica and not new.is_co_master):
+    is_leftover = new.master_key == old.key and new.receiver_state is ThreadState.STOPPED
+    has_source = new.is_replica and not new.is_co_master and not is_leftover
+    if not is_master_in_service(new) or has_source:
         raise MoveRefusedError(f"{new.key} is not a writable master")
     reason = why_not_comparable(old, new)
     if reason:

@@ -60,7 +60,7 @@ async def run_procedure(
 
 
 async def _rebuild_as_advised(commands: Commands, rebuild: str) -> str:
-    """Run a rebuild. In a pair, its refusal first names the command that lets the master's commits proceed."""
+    """Run a rebuild. In a pair, its refusal first names the command that unblocks the master."""
     error = await commands.run(rebuild)
     if unblock := re.search(r"`orchestray -c (disable-semi-sync-master [^`]+)`", error):
         return await commands.run(unblock[1]) or await commands.run(rebuild)
