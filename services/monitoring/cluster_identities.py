@@ -311,7 +311,10 @@ class ClusterIdentities:
     async def follow_promotion(self, old: Instance, new: Instance, topology: Topology) -> str:
         """Record a promotion confirmed by an operator, or return why it is refused. Raises StoreError."""
         async with self._changing:
-            record = self._find_by_master(old.key)
+            record, followed = self._find_by_master(old.key), self._find_by_master(new.key)
+            former = (entry.cluster_id for entry in self._deposed if entry.key == old.key)
+            if record is None and followed is not None and followed.id in former:
+                return ""  # the polls have shown the promotion first
             if why := why_cannot_follow_promotion(old, new, topology):
                 return why
             if record is not None and self.acts:
