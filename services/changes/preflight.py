@@ -12,6 +12,7 @@ from services.changes.steps.appliers import check_applier_not_blocked
 from services.changes.steps.blocking_sessions import blocking_sessions
 from services.changes.steps.external_channels import check_can_move
 from services.changes.steps.following import copy_channel
+from services.changes.steps.group_primary import check_not_locked
 from services.changes.steps.moving import check_source_caught_up, wait_until_source_has
 from services.changes.steps.relay_logs import executed_on
 from services.changes.steps.replication_account import NO_ACCOUNT, ReplicationAccount, read_account
@@ -174,6 +175,8 @@ class _Checks:
             await self._check_account(step)
             if step.kind is StepKind.CHECK_TAKEOVER and self._dry_run:
                 await predict_takeover(step, self._env)
+            elif step.kind is StepKind.SET_GROUP_PRIMARY:
+                await check_not_locked(step, self._env)
             elif step.kind is StepKind.DETACH_EXTERNAL:
                 await check_can_move(step, self._env)
             elif step.kind is StepKind.CHECK_STANDBY:

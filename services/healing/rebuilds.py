@@ -15,7 +15,7 @@ from services.changes.results import ChangeResult
 from services.changes.runner import ActiveChange, ChangeRunner
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.following import copy_channel
-from services.changes.steps.rebuilding import check_rebuild
+from services.changes.steps.rebuilding import check_can_copy
 from services.healing.deletions import BY_POLICY, Deletion, Deletions
 from services.healing.donors import Donors
 from services.healing.durability_keeper import DurabilityKeeper
@@ -105,8 +105,8 @@ class Rebuilds:
             await self.donors.unblock(master.key, mandate)
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
-        await self._check_prerequisites(planner, mandate)
-        can_save = await self._precheck_delete_gate(planner, dry_run=dry_run)
+        unchecked = await self._check_prerequisites(planner, mandate)
+        can_save = await self._precheck_delete_gate(planner, unchecked, dry_run=dry_run)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
@@ -124,7 +124,7 @@ class Rebuilds:
             recovery = await _await_registration(self._runner.start(change, mandate))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _precheck_delete_gate(self, planner: RebuildPlanner, *, dry_run: bool) -> bool:
+    async def _precheck_delete_gate(self, planner: RebuildPlanner, warning: str, *, dry_run: bool) -> bool:
         """Run the delete gate early, add its warnings to the plan, and return whether the plan saves all."""
         deletion, view, plan = planner.deletion, planner.view, planner.plan
         evidence = await self.deletions.examine(
@@ -133,6 +133,7 @@ class Rebuilds:
         if not dry_run and (target := view.instance(planner.target)) is not None:
             await update_accept_loss_tag(self._runner.store, target, evidence.uncloned)
         stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
+        stated += (warning,) if warning else ()
         directory = self._runner.settings_of(view).saved_transactions_directory()
         saving = [
             f"the extra transactions are saved first, in {directory} on {self._runner.hostname}"
@@ -173,19 +174,20 @@ class Rebuilds:
         )
         return RebuildPlanner(self._runner, deletion, is_former=former == cluster_id)
 
-    async def _check_prerequisites(self, planner: RebuildPlanner, mandate: Mandate) -> None:
-        """Check the plugins, the grants and the replication account before any server is changed."""
+    async def _check_prerequisites(self, planner: RebuildPlanner, mandate: Mandate) -> str:
+        """Check the plugins, the grants and the replication account. Return a warning, or ""."""
         env = dry_run_environment(self._runner.settings_of(planner.view), mandate)
         env.sessions.register_instances(planner.view.instances)
         join = next(step for step in planner.plan.steps if step.kind is StepKind.REJOIN)
         try:
-            await check_rebuild(planner.plan.steps[0], env)
+            warning = await check_can_copy(planner.plan.steps[0], env)
             channel = await copy_channel(join, env, join.options_as(RejoinOptions).template, planner.target)
             planner.account = channel.account
         except (StepFailedError, MySQLError) as error:
             raise ChangeRefusedError(error.reason) from None
         finally:
             await env.sessions.close()
+        return warning
 
     async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
         cluster_id, run.is_cancellable = cluster_id_of_lock_key(run.recovery.analysis_entry.cluster_id), True

@@ -39,6 +39,8 @@ class ExternalChannel:
     receives: bool = True
     applies: bool = True
     """Like ``receives``, False only if an operator has stopped the thread."""
+    is_stopped: bool = False
+    """Whether both threads are stopped, by an operator or by an error."""
     origins: tuple[str, ...] = ()
     """The UUIDs, or on MariaDB the server ids, of the transactions that arrive through the channel."""
     unlogged_gtids: tuple[str, ...] = ()

@@ -24,6 +24,7 @@ __all__ = [
     "external_channel",
     "in_other_domains",
     "is_later_position",
+    "is_rewound",
     "skipped_positions",
     "with_skipped",
 ]
@@ -82,6 +83,7 @@ def external_channel(status: Row, answers: Mapping[Topic, list[Row]], dialect: D
         unknown=unknown_settings(row),
         receives=row["Replica_IO_Running"] != "No" or bool(channel.last_io_errno),
         applies=row["Replica_SQL_Running"] != "No" or bool(channel.last_sql_errno),
+        is_stopped=row["Replica_IO_Running"] == row["Replica_SQL_Running"] == "No",
         origins=tuple(sorted(origins - {"", "0"})),
         error=channel.last_sql_error or channel.last_io_error,
         obstacle=obstacle,
@@ -109,6 +111,15 @@ def is_later_position(position: str, other: str) -> bool:
     own = {domain: _sequence(gtid) for domain, gtid in _by_domain(position).items()}
     leads = [own.get(domain, 0) - _sequence(gtid) for domain, gtid in _by_domain(other).items()]
     return any(leads) and min(leads) >= 0
+
+
+def is_rewound(applied: str, logged: str, server_id: int) -> bool:
+    """Return whether a MariaDB position is behind a domain's last logged GTID, which another server wrote."""
+    own = _by_domain(applied)
+    return any(
+        domain in own and _sequence(own[domain]) < _sequence(gtid) and int(gtid.split("-")[1]) != server_id
+        for domain, gtid in _by_domain(logged).items()
+    )
 
 
 def with_skipped(position: str, skipped: Iterable[tuple[str, str]]) -> tuple[str, ...]:

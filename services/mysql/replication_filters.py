@@ -39,7 +39,9 @@ def server_filters(
     if not rules:
         return ServerFilters()
     # MariaDB tells the origin only by variable, whichever channel it was last set for.
-    is_lasting = (dialect.mariadb and bool(dialect.channel)) or bool({*rules} & {*_from_variables(origins)})
+    # It also truncates the values there, so only the names are compared.
+    from_file = dict(rules).keys() & dict(_from_variables(origins)).keys()
+    is_lasting = (dialect.mariadb and bool(dialect.channel)) or bool(from_file)
     statements = clear_server_filters(dialect, rules)
     if not dialect.mariadb or not dialect.channel:  # that also clears the channel's filters
         keep = filter_statements(dialect, dict(own))

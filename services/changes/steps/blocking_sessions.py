@@ -11,6 +11,7 @@ from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
+from services.mysql.process_list import is_server_thread
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import is_read
 from services.planning.operations.takeover import END_TRANSACTIONS
@@ -93,7 +94,11 @@ async def blocking_sessions(
     if any(row["Info"] and int(row["Time"] or 0) >= _STATEMENT_SECONDS for row in rows):
         rows = await session.read("SHOW FULL PROCESSLIST")  # a comment may fill the first 100 characters
     open_for = {int(row["id"]): int(row["seconds"]) for row in transactions}
-    clients = (row for row in rows if row["User"] not in ("system user", "event_scheduler", ours["user"]))
+    clients = (
+        row
+        for row in rows
+        if not is_server_thread(row) and row["User"] not in ("event_scheduler", ours["user"])
+    )
     return [
         BlockingSession(int(row["Id"]), f"{row['User']}@{row['Host']}", what, row["Command"] == "Killed")
         for row in clients

@@ -75,9 +75,11 @@ async def check_can_move(step: Step, env: Environment) -> None:
             continue
         why = f"its relay log from {channel.source} is not applied"
         if _is_fetched_again(options, channel, status):
+            delay = int(status["SQL_Delay"] or 0)
             if not (unavailable := await why_not_resumable(env, session, channel)):
                 continue
-            why += f", and {unavailable}"
+            why += f", and {unavailable}; `force-master-takeover --accept-loss` moves the channel anyway"
+            why += f". To lose nothing, remove its delay of {delay} s until after the takeover" * bool(delay)
         elif step.source.is_server_address:
             why += f", and {step.source} has not received it"
         raise StepFailedError(step, f"{why}: {catch_up_advice(session, channel, status)}")

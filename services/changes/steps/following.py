@@ -28,7 +28,7 @@ from services.model.rejoin_state import missing_on_successor, why_gtid_state_inc
 from services.model.transactions import TransactionSet
 from services.mysql.channel_options import parse_channel_options
 from services.mysql.errors import ConnectError, StatementError
-from services.mysql.external_channels import is_later_position
+from services.mysql.external_channels import is_later_position, is_rewound
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -214,8 +214,24 @@ async def rejoin(step: Step, env: Environment) -> None:
         reason := why_gtid_state_incomplete(parse_set(session, step.gtid_set), executed, theirs)
     ):
         raise StepFailedError(step, reason)
+    if session.dialect.mariadb:
+        await _refuse_if_rewound(step, session)
     await _prevent_ring(step, env)
     await follow(step, env, like=step.options_as(RejoinOptions).template)
+
+
+async def _refuse_if_rewound(step: Step, mariadb: FencedSession) -> None:
+    """Fail if gtid_slave_pos is behind a logged transaction of another server, as after an older dump."""
+    (row,), (own,) = await mariadb.read_all(
+        mariadb.dialect.external_positions, "SELECT @@global.server_id AS id"
+    )
+    if is_rewound(row["applied"], row["logged"], int(own["id"])):
+        raise StepFailedError(
+            step,
+            f"its gtid_slave_pos ({row['applied']}) is behind its binary logs ({row['logged']}), so it is "
+            "unclear which data it has: if a dump was loaded, run RESET MASTER there; otherwise run "
+            "SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos; then try again",
+        )
 
 
 @implements(StepKind.CHECK_NO_EXTRA)

@@ -5,17 +5,36 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from contextlib import suppress
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.takeover_checks import catch_up
 from services.model.versions import Version
+from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_text
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
+__all__ = ["check_not_locked"]
+
 _TIMEOUT_SINCE = (8, 0, 29)
+_GLOBAL_READ_LOCKS = (
+    "SELECT 1 FROM performance_schema.metadata_locks "
+    "WHERE OBJECT_TYPE = 'GLOBAL' AND LOCK_TYPE = 'SHARED' AND LOCK_STATUS = 'GRANTED'"
+)
+
+
+async def check_not_locked(step: Step, env: Environment) -> None:
+    """Fail if a backup holds the global read lock. In a quiet group, no backlog shows that."""
+    with suppress(StatementError):  # the account may lack the grant
+        if await (await env.sessions.on(step.instance)).read(_GLOBAL_READ_LOCKS):
+            raise StepFailedError(
+                step,
+                "a session holds FLUSH TABLES WITH READ LOCK on it, so writes would hang: wait for that, or "
+                "name another member with -d",
+            )
 
 
 @implements(StepKind.SET_GROUP_PRIMARY)
@@ -26,6 +45,7 @@ async def set_group_primary(step: Step, env: Environment) -> None:
     """
     session = await env.sessions.on(step.instance)
     if await session.is_read_only():  # otherwise this step is being repeated
+        await check_not_locked(step, env)
         await catch_up(step, env, session, await env.sessions.on(step.source))
     (row,) = await session.read("SELECT @@global.server_uuid AS id, @@global.version AS version")
     has_timeout = Version.parse(row["version"]).numbers >= _TIMEOUT_SINCE

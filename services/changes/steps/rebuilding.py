@@ -25,7 +25,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions
 
-__all__ = ["check_rebuild"]
+__all__ = ["check_can_copy"]
 
 _NOT_SUPERVISED = 3707  # the clone is complete, and the server shuts down instead of restarting
 _POLL_SECONDS = 0.2
@@ -59,11 +59,16 @@ async def _query(env: Environment, key: InstanceKey, *statements: str) -> list[l
 
 @implements(StepKind.CHECK_REBUILD)
 async def check_rebuild(step: Step, env: Environment) -> None:
+    await check_can_copy(step, env)
+
+
+async def check_can_copy(step: Step, env: Environment) -> str:
+    """Raise StepFailedError if the copy would fail. Return a warning about what cannot be checked, or ""."""
     options = step.options_as(CopyOptions)
     if options.must_be_empty:
         await _check_empty(step, env)
     if options.by_hook:
-        return
+        return ""
     plugins, settings, versions, problems = {}, {}, [], []
     for key, ability in ((step.instance, Ability.CLONE), (step.source, Ability.DONATE)):
         active, (settings[key],), grants, (row,) = await _query(
@@ -90,6 +95,15 @@ async def check_rebuild(step: Step, env: Environment) -> None:
     ]
     if problems:
         raise StepFailedError(step, "; ".join(problems))
+    unloaded = {
+        plugins[step.source][name] for name in plugins[step.source].keys() - plugins[step.instance].keys()
+    }
+    if not unloaded:
+        return ""
+    return (
+        f"the plugin_dir of {step.instance} must have {', '.join(sorted(unloaded))}, or CLONE fails and "
+        "leaves the server detached"
+    )
 
 
 async def _check_empty(step: Step, env: Environment) -> None:

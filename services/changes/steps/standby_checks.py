@@ -49,8 +49,8 @@ class _Reading:
     may_be_up: bool = False
     is_replicating: bool | None = False
     """None if the channel's account may not see it."""
-    has_peers: bool = False
-    """Whether it may be in a group in which another member takes writes."""
+    peers: str = ""
+    """Why another member of its group may take writes, and what to do about that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,14 +102,21 @@ async def _compare(step: Step, env: Environment, channel: ExternalChannel) -> _C
         notes.append(
             f"make sure that {source} is not the replica of a writer: {channel.user} lacks REPLICATION CLIENT"
         )
-    if last.is_replicating or last.has_peers:
-        what = "a replica, and its source" if last.is_replicating else "in a group, whose other members"
-        return _Comparison(tuple(notes), f"{source} is {what} may take writes: stop those first")
+    is_receiving = status is not None and status["Replica_IO_Running"] == "Yes"
+    if last.is_replicating or last.peers:
+        why = (
+            "is a replica, and its source may take writes: stop those first"
+            if last.is_replicating
+            else last.peers
+        )
+        # No reading of a Galera node lifts this objection, so a forced promotion must still catch up.
+        can_catch_up = bool(missing) and is_receiving and not is_active and not is_held_back(status or {})
+        waits = can_catch_up and step.options_as(ExternalOptions).is_forced
+        return _Comparison(tuple(notes), f"{source} {why}", is_catching_up=waits)
     if is_active:
         return _Comparison(tuple(notes), f"{source} still takes writes: set it read-only first")
     if status and backlog and is_held_back(status):
         return _Comparison(tuple(notes), catch_up_advice(session, channel, status))
-    is_receiving = status is not None and status["Replica_IO_Running"] == "Yes"
     if last.written is None and (last.may_be_up or is_receiving):
         return _Comparison(
             tuple(notes), f"{source} may be up and writable: make sure that it takes no writes"
@@ -132,14 +139,14 @@ async def _read_source(env: Environment, session: FencedSession, channel: Extern
             query += "" if session.dialect.mariadb else ", @@global.gtid_mode AS gtids"
             ((row,),) = await connection.query(query, timeout=timeout)
             is_replicating = await _is_replicating(connection, timeout)
-            has_peers = await _has_writing_peers(connection, timeout)
+            peers = await _why_peers_may_write(connection, channel.user, timeout)
     except MySQLError as error:
         return _Reading(error=error.text, may_be_up=bool(error.errno))
     if row.get("gtids", "ON") != "ON":
         return _Reading(error="it does not use GTIDs; compare the log positions yourself", may_be_up=True)
     is_writable = str(row["mode"]) in ("0", "OFF")
     return _Reading(
-        is_writable, parse_set(session, row["written"]), is_replicating=is_replicating, has_peers=has_peers
+        is_writable, parse_set(session, row["written"]), is_replicating=is_replicating, peers=peers
     )
 
 
@@ -154,15 +161,20 @@ async def _is_replicating(connection: Connection, timeout: float) -> bool | None
     return None
 
 
-async def _has_writing_peers(connection: Connection, timeout: float) -> bool:
-    """Return False only outside a group, or for the only primary, whose own ``read_only`` settles it."""
+async def _why_peers_may_write(connection: Connection, user: str, timeout: float) -> str:
+    """Return "" only outside a group, or for the only primary, whose own ``read_only`` settles it."""
     sizes, names = await connection.query(_GROUP_SIGNS, timeout=timeout)
+    why = "is in a group, whose other members may take writes"
+    unverifiable = f"{why}: make sure yourself that all are read-only"
     if any(int(row["Value"]) > 1 for row in sizes):
-        return True
+        return unverifiable
     if not any(row["Value"] for row in names):
-        return False
+        return ""
     try:
         ((row,),) = await connection.query(_OTHER_PRIMARIES, timeout=timeout)
     except StatementError:
-        return True
-    return bool(int(row["primaries"]))
+        return (
+            f"{unverifiable}, or, if it is the only primary, grant {user} SELECT on "
+            "performance_schema.replication_group_members"
+        )
+    return unverifiable if int(row["primaries"]) else ""

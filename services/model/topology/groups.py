@@ -21,7 +21,7 @@ def with_primaries(
     """Give all members of a group the same primary, including those that are down, expelled or stopped.
 
     Where every member takes writes, the one in ``masters`` remains the primary for as long as it is healthy.
-    A desynced Galera node may be unable to commit, so it yields to a synced one.
+    A desynced Galera node may be unable to commit, so it yields to a synced one that may be promoted.
     """
     groups: defaultdict[str, list[Instance]] = defaultdict(list)
     for server in known.values():
@@ -51,14 +51,19 @@ def _primary_of(members: list[Instance], masters: Collection[InstanceKey]) -> In
         named = (member.replication_group_primary_key for member in members)
         if primary := next((key for key in named if key.is_server_address), None):
             return primary
+    places = {member.data_center for member in members if member.key in masters}
     return max(
         primaries or members,
         key=lambda member: (
             member.serves_group,
             _has_source(member),
             not member.read_only,
+            member.key in masters or not (member.is_downtimed or member.promotion_rule == "must_not"),
             not member.is_desynced,
             member.key in masters,
+            member.promotion_rule != "prefer_not",
+            member.promotion_rule == "prefer",
+            member.data_center in places,
         ),
     ).key
 

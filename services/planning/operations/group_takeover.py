@@ -30,9 +30,7 @@ def plan_group_takeover(
     *,
     may_choose: bool,
 ) -> Plan | Refusal:
-    if primary.is_replica or any(
-        channel.receives or channel.applies for channel in primary.external_channels
-    ):
+    if primary.is_replica or not all(channel.is_stopped for channel in primary.external_channels):
         return Refusal.because(
             f"{primary.key} also replicates from outside its group: stop that channel, switch the primary, "
             "and start the channel there"

@@ -175,3 +175,23 @@ def test_a_rejoin_keeps_the_position_of_a_dump_that_was_loaded_over_older_binary
 
         rows |= commit(master)
         cluster.until(lambda: rows_of(reseeded) == rows)
+
+
+def test_a_rejoin_does_not_skip_what_an_older_dump_lacks(mariadbd):
+    with self_healing_cluster(mariadbd, 2) as cluster:
+        master, reseeded, _ = cluster.servers
+        cluster.start_node(InstancePollSeconds=1, RejoinPolicy="report").wait_settled()
+        position = f"SET GLOBAL gtid_slave_pos = '{master.variable('gtid_binlog_pos')}'"
+        rows = commit(master)
+        cluster.synchronise()
+        cluster.await_record(*cluster.servers)
+        detach(reseeded)
+        reseeded.execute(
+            "SET sql_log_bin = 0", "DELETE FROM app.written", "SET GLOBAL gtid_strict_mode = 0", position
+        )
+
+        assert "if a dump was loaded, run RESET MASTER" in cluster.client("rejoin", "-i", reseeded.key).stderr
+        reseeded.execute("RESET MASTER")
+        run_command(cluster, "rejoin", "-i", reseeded.key)
+
+        cluster.until(lambda: rows_of(reseeded) == rows)

@@ -119,6 +119,8 @@ def test_a_server_is_rebuilt_from_a_donor_with_a_plugin_that_it_has_not_loaded(m
         donor.execute("SET GLOBAL super_read_only = 0", "INSTALL PLUGIN auth_socket SONAME 'auth_socket.so'")
         cluster.start_node().wait_settled()
         cluster.supervise()
+        unconfirmed = cluster.client("rebuild", "-i", target.key, "-d", donor.key)
+        assert "must have auth_socket.so" in unconfirmed.stderr
 
         done = cluster.client("rebuild", "-i", target.key, "-d", donor.key, "--confirm")
 

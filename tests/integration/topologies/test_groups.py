@@ -100,12 +100,13 @@ def test_a_takeover_avoids_a_member_with_a_backlog(site, kind):
 @pytest.mark.parametrize("kind", ["galera"])
 def test_a_blocked_galera_node_yields_the_writes_and_does_not_get_them_back(site, kind):
     donor = site.master()
+    banned, allowed = sorted(set(site.group.servers) - {donor}, key=lambda server: server.key)
+    site.node.api(f"register-candidate/{banned.key.hostname}/{banned.port}/must_not")
     with site.falling_behind(donor):
         site.until(lambda: site.master_port() not in (None, donor.port) and site.lag_of(donor))
-        writer = site.master_port()
     site.until(lambda: site.lag_of(donor) == 0)
     site.write_and_await("after_the_lock")
-    assert site.master_port() == writer
+    assert site.master_port() == allowed.port
 
 
 @pytest.mark.parametrize("kind", ["single-primary"])
@@ -135,3 +136,25 @@ def test_a_standby_of_a_read_only_member_is_not_promoted_while_its_group_takes_w
 
         assert "is in a group, whose other members may take writes" in done.stderr
         assert site.replica.variable("read_only") == "1"
+
+
+@pytest.mark.parametrize("kind", ["single-primary"])
+def test_a_takeover_in_a_quiet_group_waits_for_a_backup_lock_and_a_running_channel(mysqld, kind):
+    with ExitStack() as endings:
+        site = WatchedGroup(kind, mysqld, endings, ExternalSourceFilters=[":1$"])
+        primary, new, _ = site.group.servers
+        command = site, "graceful-master-takeover", "-a", "shop", "-d", new.key
+        with new.root(90) as backup:
+            backup.query("FLUSH TABLES WITH READ LOCK")
+            assert "writes would hang" in client(*command, "--dry-run").stderr
+            assert "writes would hang" in client(*command).stderr
+        primary.execute(
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = 1, SOURCE_USER = 'feed', "
+            "SOURCE_AUTO_POSITION = 1 FOR CHANNEL 'feed'",
+            "START REPLICA FOR CHANNEL 'feed'",
+        )
+        site.until(lambda: primary.query("SHOW REPLICA STATUS FOR CHANNEL 'feed'")[0]["Last_IO_Errno"])
+        assert "stop that channel" in client(*command).stderr
+        primary.execute("STOP REPLICA FOR CHANNEL 'feed'")
+        done = client(*command)
+        assert done.returncode == 0, done.stderr

@@ -151,3 +151,44 @@ def test_an_unsupported_setting_refuses_a_takeover_but_not_a_forced_one(mysqld):
 
         assert "SOURCE_BIND" in forced.stdout + forced.stderr
         await_channel(cluster, source, new)
+
+
+def test_a_filter_that_is_too_long_for_system_variables_is_still_traced_to_the_option_file(mariadbd):
+    with with_external_source(mariadbd, 1) as (cluster, source):
+        old, new = cluster.servers
+        tables = (f"outside.customer_order_{number}" for number in range(120))
+        (old.folder / "filters.cnf").write_text(
+            "[mysqld]\n" + "".join(f"replicate-do-table = {table}\n" for table in tables)
+        )
+        old.options[f"!include {old.folder / 'filters.cnf'}"] = None
+        old.restart()
+        old.execute("SET GLOBAL read_only = 0")
+        assert len(source.status_on(old)["Replicate_Do_Table"]) > 2048
+        cluster.start_node(**source.settings).wait_settled()
+
+        done = cluster.client("graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+
+        assert "would skip the cluster" in done.stderr
+
+
+def test_the_applier_of_a_privilege_checks_user_does_not_block_a_takeover(mysqld):
+    with with_external_source(mysqld, 1) as (cluster, source):
+        old, new = cluster.servers
+        old.execute(
+            "CREATE USER applier@localhost",
+            "GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* TO applier@localhost",
+            "GRANT ALL ON outside.* TO applier@localhost",
+            "STOP REPLICA",
+            "CHANGE REPLICATION SOURCE TO PRIVILEGE_CHECKS_USER = applier@localhost, REQUIRE_ROW_FORMAT = 1",
+            "START REPLICA",
+        )
+        cluster.start_node(**source.settings).wait_settled()
+        cluster.until(
+            lambda: any(row["User"] == "applier" and row["Time"] > 1 for row in old.query("SHOW PROCESSLIST"))
+        )
+
+        done = cluster.client("graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+
+        assert done.returncode == 0, done.stderr
+        source.write()
+        source.await_equal_checksums()
