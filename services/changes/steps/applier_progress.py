@@ -11,7 +11,6 @@ import re
 import time
 
 from services.mysql.connection import Row
-from services.mysql.process_list import is_server_thread
 from services.mysql.session import FencedSession
 
 __all__ = ["Progress"]
@@ -63,5 +62,6 @@ class Progress:
 
 
 def _is_applying(thread: Row) -> bool:
+    is_internal = thread["User"] == "system user" or not thread["Host"]
     may_apply = thread["Command"] not in ("Daemon", "Sleep", "Slave_IO")
-    return is_server_thread(thread) and may_apply and not _NOT_APPLYING.match(str(thread["State"] or ""))
+    return is_internal and may_apply and not _NOT_APPLYING.match(str(thread["State"] or ""))

@@ -15,7 +15,6 @@ from services.changes.steps.relay_logs import channel_of, relay_log_positions, s
 from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import ConnectError, MySQLError, StatementError
-from services.mysql.process_list import is_server_thread
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -97,7 +96,9 @@ def _is_applier(row: Row, session: FencedSession) -> bool:
     if session.dialect.mariadb:
         return row["Command"] in ("Slave_SQL", "Slave_worker")
     return (
-        is_server_thread(row) and row["Command"] in ("Connect", "Query") and "wsrep" not in str(row["State"])
+        row["User"] == "system user"
+        and row["Command"] in ("Connect", "Query")
+        and "wsrep" not in str(row["State"])
     )
 
 

@@ -11,7 +11,6 @@ from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
-from services.mysql.process_list import is_server_thread
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import is_read
 from services.planning.operations.takeover import END_TRANSACTIONS
@@ -94,11 +93,7 @@ async def blocking_sessions(
     if any(row["Info"] and int(row["Time"] or 0) >= _STATEMENT_SECONDS for row in rows):
         rows = await session.read("SHOW FULL PROCESSLIST")  # a comment may fill the first 100 characters
     open_for = {int(row["id"]): int(row["seconds"]) for row in transactions}
-    clients = (
-        row
-        for row in rows
-        if not is_server_thread(row) and row["User"] not in ("event_scheduler", ours["user"])
-    )
+    clients = (row for row in rows if row["User"] not in ("system user", "event_scheduler", ours["user"]))
     return [
         BlockingSession(int(row["Id"]), f"{row['User']}@{row['Host']}", what, row["Command"] == "Killed")
         for row in clients
@@ -114,7 +109,9 @@ def _blocking_activity(row: Row, open_seconds: int | None, longer_than: int) -> 
         has_written = open_seconds is not None or (statement and not is_read(statement))
         awaits_replica = "semi-sync" in str(row["State"])  # that wait outlasts the KILL
         return "is rolling back" if has_written and not awaits_replica else ""
-    if row["Command"] in ("Query", "Execute") and seconds >= longer_than and not is_read(statement):
+    # An applier with a PRIVILEGE_CHECKS_USER looks like a client in an endless query, but has no statement.
+    is_running = row["Command"] == "Execute" or (row["Command"] == "Query" and bool(statement))
+    if is_running and seconds >= longer_than and not is_read(statement):
         return f"has been running a statement for {seconds} s"
     is_old = (open_seconds or 0) >= _TRANSACTION_SECONDS
     return f"has had a write transaction open for {open_seconds} s" if is_old else ""

@@ -27,7 +27,6 @@ from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.connection import Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError, advice_for
-from services.mysql.process_list import is_server_thread
 from services.mysql.session import FencedSession
 
 __all__ = ["accounts_bypassing_read_only", "fence", "is_fenced", "kill_client_sessions", "read_only_warnings"]
@@ -113,12 +112,11 @@ async def _ids_in_transaction(session: FencedSession) -> set[int]:
 
 async def _clients(session: FencedSession) -> list[_Client]:
     (ours,) = await session.read("SELECT CONNECTION_ID() AS id, SUBSTRING_INDEX(USER(), '@', 1) AS user")
-    spared = {"event_scheduler", ours["user"]}
+    spared = {"system user", "event_scheduler", ours["user"]}
     return [
         _Client(int(row["Id"]), f"{row['User']}@{row['Host']}", row["Command"] == "Sleep")
         for row in await session.read(_SESSIONS)
         if row["User"] not in spared
-        and not is_server_thread(row)
         and row["Command"] != "Killed"
         and not str(row["Command"]).startswith("Binlog Dump")
     ]
