@@ -1,13 +1,16 @@
 """A planned change moves all of an external channel, with its server-wide state, or refuses."""
 
 import re
+from contextlib import ExitStack
 
 import pytest
 
 from services.mysql.channel_columns import ColumnKind, classify
 from services.mysql.dialect import dialect_for, modern_columns
+from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.dba_actions import commit, execute, purge_logs, rows_of, run_command
 from tests.support.changes.external_source import with_external_source
+from tests.support.mysql.servers import Stage
 
 pytestmark = pytest.mark.long
 
@@ -28,9 +31,24 @@ def assert_refused(cluster, source, old, new, words):
     return refusal
 
 
-def test_every_column_of_a_channel_is_classified(server_binary):
-    with with_external_source(server_binary, 1) as (cluster, _):
-        master = cluster.servers[0]
+@pytest.mark.parametrize(
+    "version", ["5.7", "8.0.19", "8.0", "8.4", "", "MariaDB 10.5", "MariaDB", "MariaDB 11.8"]
+)
+def test_every_column_of_a_channel_is_classified(version):
+    is_mariadb = version.startswith("MariaDB")
+    stage = Stage(find_mariadbd(version[8:]) if is_mariadb else find_mysqld(version))
+    with ExitStack() as cleanups:
+        cleanups.callback(stage.clear)
+        master = stage.server(
+            {
+                "performance-schema": "ON",
+                "master-info-repository": "TABLE",
+                "relay-log-info-repository": "TABLE",
+            }
+            if version == "5.7"
+            else {}
+        )
+        master.execute(master.flavour.change_source.format(host="127.0.0.1", port=1, user="u", password="p"))
         dialect = dialect_for(master.variable("version"))
         queries = (dialect.channels, *(query for group in dialect.channel_tables for query in group))
         columns = {column for query in queries for column in modern_columns(master.query(query)[0])}
