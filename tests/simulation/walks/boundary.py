@@ -99,7 +99,7 @@ def simulated_io(clock: Clock, steps: WalkSteps, copies: Copies) -> Iterator[Non
         (environment, "read_account", _returning(None)),
         (operation_change, "preflight", _returning(Forecast())),
         (operation_run, "channel_of", Session.read_channel),
-        (rebuilds, "check_rebuild", copies.check_rebuild),
+        (rebuilds, "check_can_copy", copies.check_rebuild),
         (rebuilds, "copy_channel", _returning(ChannelTemplate())),
         (deletions, "read_catalog", copies.read_catalog),
         (deletions, "read_binlog_start_gtids", copies.read_binlog_start_gtids),

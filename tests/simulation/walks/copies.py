@@ -101,9 +101,10 @@ class Copies:
 
     # Steps
 
-    async def check_rebuild(self, step: Step, _env: Environment) -> None:
+    async def check_rebuild(self, step: Step, _env: Environment) -> str:
         if step.options.must_be_empty and (await self._reach(step.instance)).rows:
             raise StepFailedError(step, f"{step.instance} is not in this cluster and not empty")
+        return ""
 
     async def _copy_data(self, step: Step, env: Environment) -> None:
         site, host, donor = self._site, await self._reach(step.instance), await self._reach(step.source)

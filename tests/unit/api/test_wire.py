@@ -68,6 +68,7 @@ IsReadOnly Reasons Severity
 """
 
 NOT_ON_THE_WIRE = {
+    "is_desynced",
     "contact_at",
     "received_at",
     "detached_at",

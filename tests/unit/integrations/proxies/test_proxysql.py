@@ -240,6 +240,7 @@ async def test_an_administrators_rows_survive_a_move_of_the_writer(proxy, status
     proxy.fill(X, first=50)
     proxy.change(f"UPDATE mysql_servers SET status = '{status}' WHERE port = {C.port} OR hostgroup_id >= 40")
     async with running_leader(proxy, replace(ORDERS_ON_B, readers=frozenset({A, C}))):
+        await until(lambda: B in proxy.servers(layer="disk_"))
         await until(lambda: B not in proxy.servers(READERS, layer="disk_"))
     for layer in ("", "disk_"):
         assert proxy.servers(layer=layer) == {B: "ONLINE"}
