@@ -109,7 +109,9 @@ def _blocking_activity(row: Row, open_seconds: int | None, longer_than: int) -> 
         has_written = open_seconds is not None or (statement and not is_read(statement))
         awaits_replica = "semi-sync" in str(row["State"])  # that wait outlasts the KILL
         return "is rolling back" if has_written and not awaits_replica else ""
-    if row["Command"] in ("Query", "Execute") and seconds >= longer_than and not is_read(statement):
+    # An applier with a PRIVILEGE_CHECKS_USER looks like a client in an endless query, but has no statement.
+    is_running = row["Command"] == "Execute" or (row["Command"] == "Query" and bool(statement))
+    if is_running and seconds >= longer_than and not is_read(statement):
         return f"has been running a statement for {seconds} s"
     is_old = (open_seconds or 0) >= _TRANSACTION_SECONDS
     return f"has had a write transaction open for {open_seconds} s" if is_old else ""

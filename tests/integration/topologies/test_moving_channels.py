@@ -1,13 +1,16 @@
 """A planned change moves all of an external channel, with its server-wide state, or refuses."""
 
 import re
+from contextlib import ExitStack
 
 import pytest
 
 from services.mysql.channel_columns import ColumnKind, classify
 from services.mysql.dialect import dialect_for, modern_columns
+from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.dba_actions import commit, execute, purge_logs, rows_of, run_command
 from tests.support.changes.external_source import with_external_source
+from tests.support.mysql.servers import Stage
 
 pytestmark = pytest.mark.long
 
@@ -28,9 +31,24 @@ def assert_refused(cluster, source, old, new, words):
     return refusal
 
 
-def test_every_column_of_a_channel_is_classified(server_binary):
-    with with_external_source(server_binary, 1) as (cluster, _):
-        master = cluster.servers[0]
+@pytest.mark.parametrize(
+    "version", ["5.7", "8.0.19", "8.0", "8.4", "", "MariaDB 10.5", "MariaDB", "MariaDB 11.8"]
+)
+def test_every_column_of_a_channel_is_classified(version):
+    is_mariadb = version.startswith("MariaDB")
+    stage = Stage(find_mariadbd(version[8:]) if is_mariadb else find_mysqld(version))
+    with ExitStack() as cleanups:
+        cleanups.callback(stage.clear)
+        master = stage.server(
+            {
+                "performance-schema": "ON",
+                "master-info-repository": "TABLE",
+                "relay-log-info-repository": "TABLE",
+            }
+            if version == "5.7"
+            else {}
+        )
+        master.execute(master.flavour.change_source.format(host="127.0.0.1", port=1, user="u", password="p"))
         dialect = dialect_for(master.variable("version"))
         queries = (dialect.channels, *(query for group in dialect.channel_tables for query in group))
         columns = {column for query in queries for column in modern_columns(master.query(query)[0])}
@@ -151,3 +169,44 @@ def test_an_unsupported_setting_refuses_a_takeover_but_not_a_forced_one(mysqld):
 
         assert "SOURCE_BIND" in forced.stdout + forced.stderr
         await_channel(cluster, source, new)
+
+
+def test_a_filter_that_is_too_long_for_system_variables_is_still_traced_to_the_option_file(mariadbd):
+    with with_external_source(mariadbd, 1) as (cluster, source):
+        old, new = cluster.servers
+        tables = (f"outside.customer_order_{number}" for number in range(120))
+        (old.folder / "filters.cnf").write_text(
+            "[mysqld]\n" + "".join(f"replicate-do-table = {table}\n" for table in tables)
+        )
+        old.options[f"!include {old.folder / 'filters.cnf'}"] = None
+        old.restart()
+        old.execute("SET GLOBAL read_only = 0")
+        assert len(source.status_on(old)["Replicate_Do_Table"]) > 2048
+        cluster.start_node(**source.settings).wait_settled()
+
+        done = cluster.client("graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+
+        assert "would skip the cluster" in done.stderr
+
+
+def test_the_applier_of_a_privilege_checks_user_does_not_block_a_takeover(mysqld):
+    with with_external_source(mysqld, 1) as (cluster, source):
+        old, new = cluster.servers
+        old.execute(
+            "CREATE USER applier@localhost",
+            "GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* TO applier@localhost",
+            "GRANT ALL ON outside.* TO applier@localhost",
+            "STOP REPLICA",
+            "CHANGE REPLICATION SOURCE TO PRIVILEGE_CHECKS_USER = applier@localhost, REQUIRE_ROW_FORMAT = 1",
+            "START REPLICA",
+        )
+        cluster.start_node(**source.settings).wait_settled()
+        cluster.until(
+            lambda: any(row["User"] == "applier" and row["Time"] > 1 for row in old.query("SHOW PROCESSLIST"))
+        )
+
+        done = cluster.client("graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+
+        assert done.returncode == 0, done.stderr
+        source.write()
+        source.await_equal_checksums()
