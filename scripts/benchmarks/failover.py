@@ -217,6 +217,7 @@ def one_failover(
     how: str,
     *,
     hosts: Sequence[Namespace] = (),
+    returns: bool = True,
 ) -> tuple[Failover, MySQLServer]:
     failed_at = time.perf_counter()
     if how == "lost":
@@ -231,7 +232,7 @@ def one_failover(
     remaining = [server for server in others if server is not successor]
     at = wait_for("the replicas", partial(all_receive, remaining, successor), 0.01)
     wait_settled(service, successor, others)
-    writable = measure_return(master, bring_back)
+    writable = measure_return(master, bring_back) if returns else 0.0
     acknowledged = dict(writer.acknowledged)
     present = {row["id"] for row in successor.query("SELECT id FROM app.acknowledged")}
     missing = sum(row not in present for row in acknowledged)

@@ -100,7 +100,7 @@ class _Site:
         def fail_over() -> float:
             nonlocal master
             servers.remove(master)
-            result, master = one_failover(master, servers, self.service, writer, "kill")
+            result, master = one_failover(master, servers, self.service, writer, "kill", returns=False)
             if result.missing:
                 sys.exit(f"bench: {result.missing} acknowledged writes were lost")
             return result.write
@@ -114,7 +114,7 @@ class _Site:
             writer.stop()
 
     def storm(self) -> _Storm:
-        """Let a fifth of the fleet die, and kill real masters meanwhile."""
+        """Let a fifth of the fleet die, and meanwhile kill the masters of any real clusters that are left."""
 
         def later(fail_over: Callable[[], float], period: tuple[float, float]) -> float:
             time.sleep(random.uniform(*period))
@@ -122,7 +122,7 @@ class _Site:
 
         paths = {"leader-check": "leader-check", "master": f"master/{self.fleet.masters[-1]}"}
         with ExitStack() as cleanups, ThreadPoolExecutor() as pool:
-            kills = [cleanups.enter_context(self._writing()) for _ in _FAILOVERS_IN_A_STORM]
+            kills = [cleanups.enter_context(self._writing()) for _ in range(len(self._real))]
             self._deaths, died = self.fleet.die(_DYING), time.perf_counter()
             reading = pool.submit(
                 read_for, self.service.url.removeprefix("http://"), paths, _STORM_SECONDS, 0.02
@@ -130,7 +130,7 @@ class _Site:
             seconds = pool.map(later, kills, _FAILOVERS_IN_A_STORM)
             seen = max(map(self._seen_dead_at, self._deaths.keys() & self.fleet.masters))
             late = {name: quantile(sorted(times), 0.99) for name, times in reading.result()[0].items()}
-            return _Storm(statistics.median(seconds), seen - died, late)
+            return _Storm(statistics.median([*seconds] or [0.0]), seen - died, late)
 
     def _seen_dead_at(self, server: str) -> float:
         def is_dead() -> bool:
@@ -189,26 +189,30 @@ class _Benchmark:
         arguments, clusters = self._arguments, self._arguments.real
         with self._site(_SMALL, clusters) as site:
             self._row("    failover, s", small := site.failovers(clusters))
-        other_costs, other_ms = dict[str, float](), dict[str, float]()
-        if arguments.against:
-            _, other_costs, other_ms = self._with_full_cpu(small, {}, {}, arguments.against)
-            self.is_good = True
-        cores = arguments.cores or self._with_full_cpu(small, other_costs, other_ms)[0] * arguments.share
+        other_costs, other_ms = self._of_other_checkout() if arguments.against else ({}, {})
+        cores = arguments.cores or self._with_full_cpu(small, other_costs, other_ms) * arguments.share
         if cores:
             self._with_limit(small, cores)
 
-    def _with_full_cpu(
-        self, small: float, costs: Mapping[str, float], ms: Mapping[str, float], checkout: Path | None = None
-    ) -> tuple[float, dict[str, float], dict[str, float]]:
+    def _of_other_checkout(self) -> tuple[Mapping[str, float], Mapping[str, float]]:
+        """Measure CPU and replies without failovers, which an overloaded older node may never complete."""
+        with self._site(self._arguments.servers, 0, self._arguments.against) as site:
+            cores, each, memory = site.costs(self._arguments.seconds)
+            self._row("    CPU at rest, cores", cores)
+            self._row("    memory, MiB", memory)
+            return each, site.storm().reply_ms
+
+    def _with_full_cpu(self, small: float, costs: Mapping[str, float], ms: Mapping[str, float]) -> float:
+        """Return the cores that the fleet needs."""
         arguments = self._arguments
-        with self._site(arguments.servers, arguments.real + len(_FAILOVERS_IN_A_STORM), checkout) as site:
+        with self._site(arguments.servers, arguments.real + len(_FAILOVERS_IN_A_STORM)) as site:
             cores, each, memory = site.costs(arguments.seconds)
             self._row("    CPU at rest, cores", cores)
             for kind, cost in sorted(each.items()):
                 target = {_NODE: 1 / 2, "Topology": 1 / 3}.get(kind, 0.0)
                 self._row(f"    ms per poll: {kind}", cost, costs.get(kind, 0.0) if target else 0.0, target)
             self._row("    memory, MiB", memory)
-            if arguments.profile and not checkout:
+            if arguments.profile:
                 actors = {
                     pid: use.kind for pid, use in usage_by_pid(site.service.pid).items() if use.is_actor
                 }
@@ -217,7 +221,7 @@ class _Benchmark:
             storm = self._storm(site, small)
             for name, late in storm.reply_ms.items():
                 self._row(f"        p99 of {name}, ms", late, ms.get(name, 0.0), 0.5)
-            return cores, each, dict(storm.reply_ms)
+            return cores
 
     def _with_limit(self, small: float, cores: float) -> None:
         arguments = self._arguments
