@@ -25,7 +25,7 @@ __all__ = ["LiveAnalysis"]
 
 _VOLATILE_FIELDS = MOVING_FIELDS | {
     "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
-    "binlog_coordinates_stale_seconds", "is_up_to_date", "is_recently_checked", "problems",
+    "binlog_coordinates_stale_seconds", "is_up_to_date", "is_recently_checked", "problems", "received_at",
 }  # fmt: skip
 """Fields that change constantly. They cause a new finding only by crossing one of the `_thresholds`."""
 _has_same_state = comparison_without(_VOLATILE_FIELDS)

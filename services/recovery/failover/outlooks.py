@@ -23,7 +23,7 @@ MANY_SERVERS = 50
 """Above this number of servers, computing an outlook is slow enough to block the event loop."""
 _VOLATILE_FIELDS = MOVING_FIELDS | {
     "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
-    "binlog_coordinates_stale_seconds",
+    "binlog_coordinates_stale_seconds", "received_at",
 }  # fmt: skip
 _state = attrgetter(*(field.name for field in fields(Instance) if field.name not in _VOLATILE_FIELDS))
 
