@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from datetime import datetime, timezone
 
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
@@ -20,12 +20,12 @@ from services.analysis.severity import Severity, severity_of
 from services.analysis.structure import advice_for, structure_problems_of
 from services.cluster_record.record import Place, WriteState
 from services.model.coordinates import BinlogCoordinates
-from services.model.fast_pickle import fast_pickle
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
+from services.model.value import Value
 
 __all__ = [
     "ClusterDetails",
@@ -45,9 +45,7 @@ _REBUILD_CODES = (AnalysisCode.DEPOSED_MASTER, AnalysisCode.LOST_REPLICA)
 _NO_DISPUTES: Mapping[InstanceKey, tuple[str, ...]] = {}
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterDetails:
+class ClusterDetails(Value, frozen=True, kw_only=True):
     """The cluster of an analysed server, with the field names of the HTTP API."""
 
     cluster_name: str
@@ -61,9 +59,7 @@ class ClusterDetails:
     is_fragment: bool = False  # not in orchestrator
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplicationAnalysis:
+class ReplicationAnalysis(Value, frozen=True, kw_only=True):
     """The finding for one server, with the HTTP API's field names. The last group is not in orchestrator."""
 
     analyzed_instance_key: InstanceKey

@@ -5,13 +5,12 @@ A server that has lost its channel, group or data looks like a master. The recor
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
 from services.model.external_channel import ExternalChannel
-from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.server_runs import is_same_run
+from services.model.value import Value
 
 __all__ = [
     "NO_CLUSTER_RECORD",
@@ -65,9 +64,7 @@ class Place(str, Enum):
     LEFT = "left"  # it has been detached for so long that the write gate ignores it
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Baseline:
+class Baseline(Value, frozen=True, kw_only=True):
     """A member as it was when the master was last writable. Nothing in it can indicate a promotion."""
 
     server_uuid: str = ""
@@ -77,9 +74,7 @@ class Baseline:
     """Its transactions that the master neither had nor wrote."""
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
+class Member(Value, frozen=True, kw_only=True):
     key: InstanceKey
     role: Role = Role.REPLICA
     state: MemberState = MemberState.FOLLOWING
@@ -107,9 +102,7 @@ class Member:
         return self.state in (MemberState.AHEAD, MemberState.DIVERGED)
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterRecord:
+class ClusterRecord(Value, frozen=True, kw_only=True):
     """The cluster record. ``members`` includes the master, and the remaining fields describe the master."""
 
     kind: ClusterKind = ClusterKind.ASYNCHRONOUS

@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from enum import Enum
 from operator import attrgetter
 
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
-from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.value import Value
 
 __all__ = [
     "GROUP_CHANNELS",
@@ -60,9 +60,7 @@ class ThreadState(str, Enum):
     OTHER = "other"  # Connecting, Preparing
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChannelTls:
+class ChannelTls(Value, frozen=True, kw_only=True):
     """The TLS settings of a channel, as the server reports them. Unset paths and names are empty."""
 
     ca_file: str = ""
@@ -81,9 +79,7 @@ class ChannelTls:
 NO_TLS = ChannelTls()
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Channel:
+class Channel(Value, frozen=True, kw_only=True):
     """The status of a replication channel. Times are in seconds, and GTID sets are unparsed text."""
 
     name: str = ""

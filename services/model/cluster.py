@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.model.fast_pickle import fast_pickle
 from services.model.keys import InstanceKey
+from services.model.value import Value
 
 __all__ = ["Cluster", "ClusterIdentity"]
 
@@ -25,9 +25,7 @@ class ClusterIdentity:
     """Former masters that have not rejoined."""
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Cluster:
+class Cluster(Value, frozen=True, kw_only=True):
     """One replication tree."""
 
     id: str  # empty until the cluster has an identity

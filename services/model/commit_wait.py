@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple
 
-from services.model.fast_pickle import fast_pickle
+from services.model.value import Value
 
 __all__ = [
     "WAITING_STATES",
@@ -42,9 +41,7 @@ WAITING_STATES: Mapping[str, WaitCause] = {
 """The process list states, in lower case, in which a commit can be stuck."""
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True)
-class CommitWait:
+class CommitWait(Value, frozen=True):
     """The number of blocked sessions and their longest wait, during which no transaction was committed."""
 
     cause: WaitCause

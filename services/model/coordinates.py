@@ -7,10 +7,8 @@ before ``mysql-bin.999999``.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
-from functools import total_ordering
 
-from services.model.fast_pickle import fast_pickle
+from services.model.value import Value
 
 __all__ = [
     "INNODB_BINLOG_SUFFIX",
@@ -37,10 +35,7 @@ class IncomparableCoordinatesError(ValueError):
     """Raised when two coordinates cannot be ordered because they belong to different log sequences."""
 
 
-@total_ordering
-@fast_pickle
-@dataclass(frozen=True, slots=True)
-class BinlogCoordinates:
+class BinlogCoordinates(Value, frozen=True):
     """A position in a binary log, or in a relay log if ``is_relay`` is set.
 
     ``log_pos`` is in bytes. Equality compares the fields and never raises. Ordering is by file number, then
@@ -54,6 +49,15 @@ class BinlogCoordinates:
 
     def __str__(self) -> str:
         return f"{self.log_file}:{self.log_pos}"
+
+    def __le__(self, other: BinlogCoordinates) -> bool:
+        return self < other or self == other
+
+    def __gt__(self, other: BinlogCoordinates) -> bool:
+        return not self <= other
+
+    def __ge__(self, other: BinlogCoordinates) -> bool:
+        return not self < other
 
     def __lt__(self, other: object) -> bool:
         if not isinstance(other, BinlogCoordinates):

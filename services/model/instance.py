@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from enum import Enum
 
 from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterKind, ClusterRecord, WriteState
@@ -14,7 +13,6 @@ from services.model.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, 
 from services.model.commit_wait import CommitWait
 from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, BinlogCoordinates
 from services.model.external_channel import ExternalChannel
-from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.master_settings import SettingValues
 from services.model.records.departure import NO_POSITION, Departure, Position
@@ -22,6 +20,7 @@ from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
+from services.model.value import Value
 
 __all__ = ["CheckOutcome", "Instance", "Observation", "ThreadState"]
 
@@ -75,9 +74,7 @@ _TIMEOUTS = frozenset({CheckOutcome.SILENT, CheckOutcome.UNREACHABLE, CheckOutco
 _CONNECTION_FAILURES = _TIMEOUTS | {CheckOutcome.REFUSED, CheckOutcome.LOST}
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Instance:
+class Instance(Value, frozen=True, kw_only=True):
     """The state of one server. Times are in seconds, and GTID sets are unparsed text.
 
     ``services.model.topology.tree`` derives the last group of fields for each snapshot. They have no meaning
@@ -416,9 +413,7 @@ class Instance:
         return "mariadb" in self.version.lower()
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Observation:
+class Observation(Value, frozen=True, kw_only=True):
     """The result of one poll of a server, which a probe reports to the Topology actor.
 
     ``instance`` is None if the poll failed, in which case the previously polled values are kept. If both
@@ -431,7 +426,7 @@ class Observation:
     partial_success: bool = False
     age_seconds: float = 0.0  # from the start of the check until the report was sent
     latency_seconds: float = 0.0
-    instance: Instance | None = field(default=None)
+    instance: Instance | None = None
     own_key: InstanceKey | None = None
     """The name that the server reports, if it differs from ``key`` and was verified to be the same server."""
     errno: int = 0

@@ -9,7 +9,8 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import fields
 from typing import Any
 
-from services.model.fast_pickle import changed_copy
+from msgspec import structs
+
 from services.model.instance import Instance
 
 __all__ = [
@@ -51,7 +52,7 @@ Changed = tuple[tuple[int, Any], ...]
 
 
 def with_fields(instance: Instance, changes: Mapping[str, Any]) -> Instance:
-    return changed_copy(instance, changes.items())
+    return structs.replace(instance, **changes)
 
 
 def changed_fields(before: Instance, after: Instance) -> Changed:
@@ -60,7 +61,7 @@ def changed_fields(before: Instance, after: Instance) -> Changed:
 
 
 def with_changed_fields(instance: Instance, changes: Changed) -> Instance:
-    return changed_copy(instance, [(FIELD_NAMES[number], value) for number, value in changes])
+    return structs.replace(instance, **{FIELD_NAMES[number]: value for number, value in changes})
 
 
 def comparison_without(ignored: Collection[str]) -> Callable[[Instance, Instance], bool]:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import IPv6Address
+
+from services.model.value import Value
 
 __all__ = ["NO_KEY", "InstanceKey", "InvalidInstanceKeyError", "host_and_port", "same_host", "shared_key"]
 
@@ -18,8 +19,7 @@ class InvalidInstanceKeyError(ValueError):
     """Raised when a string is not a valid instance key."""
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class InstanceKey:
+class InstanceKey(Value, frozen=True, order=True, cache_hash=True, gc=False):
     """The address of a MySQL server. Keys sort by host name and then by port, as the API lists them."""
 
     hostname: str

@@ -7,15 +7,15 @@ to the result from which it was computed.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, fields
+from dataclasses import fields
 from enum import IntEnum
 from operator import attrgetter
 from typing import Any, NamedTuple
 
 from services.model.channel import Channel
-from services.model.fast_pickle import fast_pickle
 from services.model.instance import Instance, Observation
 from services.model.instance_fields import changed_fields
+from services.model.value import Value
 
 __all__ = ["MOVING_FIELDS", "ChangeLevel", "Changes", "DeltaReport", "FullReport", "Report", "difference"]
 
@@ -52,9 +52,7 @@ class ChangeLevel(IntEnum):
     STATE = 2
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True)
-class FullReport:
+class FullReport(Value, frozen=True):
     """A full poll result, sent for the first poll of a server and whenever its state changes."""
 
     number: int

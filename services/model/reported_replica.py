@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
-from services.model.fast_pickle import fast_pickle
+from services.model.value import Value
 
 __all__ = ["DumpThread", "ReportedReplica"]
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True, order=True)
-class ReportedReplica:
+class ReportedReplica(Value, frozen=True, kw_only=True, order=True):
     """A connected replica. Its ids are reliable, but the host and port that it reports may be unreachable."""
 
     hostname: str = ""  # its report_host; "" if it reports none
@@ -20,9 +16,7 @@ class ReportedReplica:
     server_uuid: str = ""  # empty on MariaDB
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, order=True)
-class DumpThread:
+class DumpThread(Value, frozen=True, order=True):
     """The connection of a replica or of another binary log reader."""
 
     host: str

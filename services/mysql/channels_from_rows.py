@@ -9,9 +9,10 @@ from functools import lru_cache
 from operator import itemgetter
 from typing import Any
 
+from msgspec import structs
+
 from services.model.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
-from services.model.fast_pickle import changed_copy
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, shared_key
@@ -93,7 +94,7 @@ def progress_fields(instance: Instance, before: Sequence[Row], rows: Sequence[Ro
     if channel.master_key is not instance.master_key or state(row) != state(before[0]):
         return None
     fields = _positions(dict(zip(names, progress(row), strict=True)))
-    fields["channels"] = (changed_copy(channel, fields.items()),)
+    fields["channels"] = (structs.replace(channel, **fields),)
     fields["replication_lag_seconds"] = fields["seconds_behind_master"]
     return fields
 

@@ -21,7 +21,7 @@ _WINDOW_SECONDS = 0.5
 _LATE_SHARE = 0.3
 """The process is overloaded if its timers are late for this share of the time."""
 _SLOW_REPORT_SECONDS = 0.5
-_DECREASE, _INCREASE = 0.75, 1.08
+_DECREASE, _INCREASE, _INCREASE_WHEN_IDLE = 0.75, 1.08, 1.3
 _SLOWDOWN_MAX = 12.0
 _CATCH_UP = 2.0
 """Waiting polls are released at no more than this multiple of the normal rate."""
@@ -111,12 +111,12 @@ class Pacer:
                 wake()
 
     def adjust(self, late_share: float) -> None:
-        """Lower the rate quickly after a period of overload, and raise it slowly after any other."""
+        """Lower the rate quickly after a period of overload, and raise it slowly unless the load is light."""
         is_overloaded, self._is_reporting_slow = late_share > _LATE_SHARE or self._is_reporting_slow, False
         if is_overloaded and self._demand:
             self._rate = max(min(self._rate, self._demand) * _DECREASE, self._demand / _SLOWDOWN_MAX)
         else:
-            self._rate *= _INCREASE
+            self._rate *= _INCREASE if late_share > _LATE_SHARE / 3 else _INCREASE_WHEN_IDLE
         if self._rate >= _CATCH_UP * self._demand:
             self._rate = math.inf
         self.slowdown += _SMOOTHING * (max(1.0, self._demand / self._rate) - self.slowdown)

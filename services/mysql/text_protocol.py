@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 
-from services.model.fast_pickle import fast_pickle
+from services.model.value import Value
 from services.mysql.result_pattern import Cell, ResultPattern, TextRow
 
 __all__ = ["PING", "ErrorReply", "MalformedError", "ReplyReader", "Result", "TextRow", "query_packet"]
@@ -51,9 +50,7 @@ class _IncompleteError(Exception):
     """More data must arrive before parsing can continue."""
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True)
-class Result:
+class Result(Value, frozen=True):
     """The result of one statement. ``head`` holds the column definitions as received, ``body`` the remaining
     bytes, and ``ends`` the offset in ``body`` at which each row ends."""
 

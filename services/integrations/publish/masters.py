@@ -4,29 +4,28 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+
+import msgspec
 
 from services.analysis.readers import ReadState, ReadVerdicts
 from services.cluster_record.record import WriteState
 from services.model.durability_policy import has_restarted
-from services.model.fast_pickle import fast_pickle
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster, Topology
+from services.model.value import Value
 
 __all__ = ["PublishedMaster", "key_value_pairs", "master_path", "masters_to_publish"]
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PublishedMaster:
+class PublishedMaster(Value, frozen=True, kw_only=True):
     cluster_id: str
     cluster_name: str = ""
     alias: str = ""
     key: InstanceKey
     is_verified: bool = True
     """True if the master was reachable and writable at the last poll."""
-    names: Mapping[InstanceKey, InstanceKey] = field(default_factory=dict)
+    names: Mapping[InstanceKey, InstanceKey] = msgspec.field(default_factory=dict)
     """Maps every known name of the cluster's servers, including old masters, to the server's key."""
     is_restarting: bool = False
     """True if the master's process has ended, or has returned read-only."""

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum
 
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
-from services.model.fast_pickle import fast_pickle
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.value import Value
 
 __all__ = ["NO_POSITION", "Departure", "DepartureCause", "Position"]
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True)
-class Position:
+class Position(Value, frozen=True):
     """A point in a master's history. ``coordinates`` are used where replicas have no GTIDs."""
 
     gtids: str = ""
@@ -32,9 +29,7 @@ class DepartureCause(str, Enum):
     PROMOTED = "promoted"  # the master itself, for the commits that it acknowledged as a replica
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Departure:
+class Departure(Value, frozen=True, kw_only=True):
     """A replica whose acknowledgements can no longer be verified by reading it during a failover."""
 
     key: InstanceKey = NO_KEY

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict
 from enum import Enum
 
-from services.model.fast_pickle import fast_pickle
 from services.model.keys import InstanceKey
+from services.model.value import Value
 
 __all__ = ["HELD", "NO_RECORD", "DurabilityRecord", "Protection"]
 
@@ -22,9 +22,7 @@ class Protection(str, Enum):
     SUSPENDED = "suspended"  # the master may have confirmed commits that no replica has
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DurabilityRecord:
+class DurabilityRecord(Value, frozen=True, kw_only=True):
     """A master's durability state. While PROTECTED, every confirmed commit is on ``wait_count`` replicas."""
 
     protection: Protection = Protection.UNRECORDED

@@ -7,8 +7,8 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from services.model.fast_pickle import fast_pickle
 from services.model.keys import InstanceKey, shared_key
+from services.model.value import Value
 from services.monitoring.measuring.totals import Totals
 
 __all__ = ["SAMPLES_KEPT", "CheckSample", "FlushSample", "QuerySample", "Samples"]
@@ -25,9 +25,7 @@ class CheckSample(NamedTuple):
     error: str
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True)
-class QuerySample:
+class QuerySample(Value, frozen=True):
     """The wait time and execution time of one store transaction."""
 
     at: float
@@ -36,9 +34,7 @@ class QuerySample:
     error: str
 
 
-@fast_pickle
-@dataclass(frozen=True, slots=True)
-class FlushSample:
+class FlushSample(Value, frozen=True):
     """One batch of instances written to the store in a single transaction."""
 
     at: float
