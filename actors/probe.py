@@ -41,6 +41,7 @@ from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
 __all__ = ["Assignment", "Place", "Probe", "Sender"]
 
 _RETRY_SECONDS = 0.1
+_URGENT_SECONDS = 5.0
 _BATCH_SECONDS = 0.1
 """How long a report without changes is delayed so that it can be batched with others."""
 _MANY_SERVERS_BATCH_SECONDS = 0.35
@@ -167,11 +168,13 @@ class Probe:
         for number in range(servers):
             yield self._started_at + assignment.policy.poll * (number % groups) / groups
 
-    async def poll(self, keys: list[InstanceKey], burst: bool, light: bool) -> None:
+    async def poll(self, keys: list[InstanceKey], burst: bool, light: bool, is_routine: bool = False) -> None:
         """Poll the given servers immediately. See `Watcher.check_now` for ``burst`` and ``light``."""
         for key in keys:
             if key in self._watchers:
                 self._watchers[key].check_now(burst=burst, light=light)
+                if not is_routine:
+                    self._watchers[key].requested_at = time.monotonic()
 
     async def hold(self, seconds: float) -> None:
         """Start no routine poll for this long."""
@@ -211,9 +214,11 @@ class Probe:
 
     def _is_urgent(self, seen: Observation) -> bool:
         """Return whether a failover may wait for a report: a source has failed, or a request was answered."""
+        if (watcher := self._watchers.get(seen.key)) is None:
+            return False
         if seen.instance is not None:
-            return seen.is_awaited
-        return seen.key in self._watchers and self._watchers[seen.key].is_newly_failing_source
+            return seen.is_awaited and time.monotonic() - watcher.requested_at < _URGENT_SECONDS
+        return watcher.is_newly_failing_source
 
     async def _send(self, *, is_urgent: bool) -> None:
         due = self._urgent_due if is_urgent else self._due

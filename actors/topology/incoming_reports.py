@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable, Iterator
 
@@ -41,13 +40,15 @@ class IncomingReports:
         lacking: list[InstanceKey] = []
         for turn in _in_turns(reports) if is_routine else [reports]:
             if is_routine:
-                await asyncio.sleep(pace.held_seconds(time.monotonic()))
+                await pace.make_way()
             aged = with_delay(turn, delay + time.monotonic() - arrived_at)
             changes, missing = servers.merge(probes.accept(sender.name, sender.ray_node, aged))
             await servers.handle_changes(changes)
             lacking += missing
+            if is_routine and changes.affects_analysis:
+                servers.now()  # or the next urgent analysis would have to place these servers
         if is_routine and len(reports) >= _DELTAS_PER_TURN:
-            await asyncio.sleep(pace.held_seconds(time.monotonic()))
+            await pace.make_way()
             self._digest()
         return tuple(lacking)
 

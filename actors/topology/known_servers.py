@@ -31,7 +31,7 @@ from services.model.request_errors import (
 )
 from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
-from services.monitoring.poll_changes import Changes
+from services.monitoring.poll_changes import Changes, confirming_polls
 from services.monitoring.store_sync import StoreSync
 from services.node.hostnames import look_up, refresh_hostnames
 from services.policies.polling import login
@@ -137,13 +137,12 @@ class KnownServers:
             for instance in (*changes.polled, *changes.moved, *changes.blocked):
                 if instance.key in deposed:
                     self._spawn(self._fence_deposed(instance))
-        if changes.poll_now:  # in the background, so that a hung probe cannot block the reporting probe
-            self._spawn(self.polling.probes.poll(changes.poll_now, burst=True, light=True))
+        urgent_polls = self._request_polls(changes)
         if changes.affects_analysis:
-            self._analyse_soon(changes)
+            self._analyse_soon(changes, urgent_polls)
         await self._handle_renamed_and_dropped(changes)
         if changes.recheck:
-            self._spawn(self.polling.probes.poll(changes.recheck, burst=False))
+            self._spawn(self.polling.poll_soon(changes.recheck, burst=False))
         if changes.discovered:
             for key in sorted(changes.discovered):
                 self._event("discovered", f"found {key}", key, "")
@@ -152,13 +151,40 @@ class KnownServers:
         if changes.has_significant_changes:  # other changes can wait for the push after the next analysis
             self._show()
 
+    def _request_polls(self, changes: Changes) -> Collection[InstanceKey]:
+        """Poll the neighbours of failed servers, and return those that can confirm a failure.
+
+        The calls run in the background, so that a hung probe cannot block the reporting probe.
+        """
+        inventory, urgent = self.inventory, changes.poll_now
+        if inventory.pace.probes:
+            urgent = confirming_polls(changes, inventory.instances)
+            if others := changes.poll_now - urgent:
+                self._spawn(self.polling.poll_soon(others, burst=True))
+        if urgent:
+            self._spawn(self.polling.probes.poll(urgent, burst=True, light=True))
+            if inventory.pace.probes and any(map(self._is_failed_master, changes.urgent)):
+                self._spawn(self.polling.hold())
+        return urgent
+
+    def _is_failed_master(self, key: InstanceKey) -> bool:
+        """Return whether the server is unreachable, and is the master of a cluster that may fail over."""
+        server, cluster = self.inventory.instances.get(key), self.inventory.last_topology.cluster_of(key)
+        return (
+            server is not None
+            and cluster is not None
+            and cluster.master_key == key
+            and server.last_check_outcome.is_connection_failure
+            and self.inventory.policy.analysis.recovers_master(cluster.name, cluster.alias)
+        )
+
     def prioritise(self, keys: Collection[InstanceKey]) -> None:
         """Treat these servers' reports as urgent for a while, because the Leader is changing them."""
         now = time.monotonic()
         self._prioritised = {key: until for key, until in self._prioritised.items() if until > now}
         self._prioritised |= dict.fromkeys(keys, now + _PRIORITY_SECONDS)
 
-    def _analyse_soon(self, changes: Changes) -> None:
+    def _analyse_soon(self, changes: Changes, polls: Collection[InstanceKey]) -> None:
         """Analyse now, or once the neighbours of a failed server have been polled.
 
         Only those polls can confirm a failure, and analysing after each one would delay the rest. If any
@@ -171,12 +197,12 @@ class KnownServers:
         )
         if self._is_gathering or (self.inventory.has_backlog and not self._urgent):
             return
-        neighbours = (self.inventory.instances[key] for key in changes.poll_now)
-        if changes.polled or not changes.poll_now or any(server.is_distant for server in neighbours):
+        neighbours = (self.inventory.instances[key] for key in polls)
+        if changes.polled or not polls or any(server.is_distant for server in neighbours):
             self._analyse_now()
         else:
             self._is_gathering = True
-            self._spawn(self._analyse_when_polled(changes.poll_now, now))
+            self._spawn(self._analyse_when_polled(polls, now))
 
     async def _analyse_when_polled(self, keys: Collection[InstanceKey], since: float) -> None:
         try:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 
 from actors.packed import packed
@@ -20,7 +21,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import ReportEvent
 from services.model.request_errors import NodeError
 from services.monitoring.inventory import Inventory
-from services.monitoring.poll_pace import HOLD_SECONDS, NOTICEABLE_SLOWDOWN
+from services.monitoring.poll_pace import NOTICEABLE_SLOWDOWN
 from services.monitoring.store_sync import StoreSync
 from services.mysql.last_addresses import LastAddress
 from services.mysql.watcher import WatchPolicy
@@ -29,6 +30,7 @@ from services.policies.polling import login, watch_policy
 
 __all__ = ["Polling"]
 
+_COLLECT_SECONDS = 0.25
 _PROBE_SILENCE_SECONDS = 2.0  # in addition to the poll interval
 
 
@@ -47,6 +49,8 @@ class Polling:
         self._event = event
         self._missed: frozenset[InstanceKey] = frozenset()
         self._stopping = False
+        self._deferred: set[InstanceKey] = set()
+        self._has_deferred = asyncio.Event()
         self._host_capacity = host_probe_capacity()
 
     def _policy(self) -> WatchPolicy:
@@ -89,11 +93,27 @@ class Polling:
         silence = settings.InstancePollSeconds + _PROBE_SILENCE_SECONDS
         await self.probes.watch(silence, float(settings.RestartLeaderAfterSeconds))
 
+    async def poll_soon(self, keys: Collection[InstanceKey], *, burst: bool) -> None:
+        """Request polls for which no failover waits. A large fleet collects them, and omits bursts."""
+        if not self._inventory.pace.probes:
+            await self.probes.poll(keys, burst=burst, light=burst)
+            return
+        self._deferred.update(keys)
+        self._has_deferred.set()
+
+    async def send_deferred(self) -> None:
+        while await self._has_deferred.wait():
+            await asyncio.sleep(_COLLECT_SECONDS)
+            await self._inventory.pace.make_way()
+            self._has_deferred.clear()
+            keys, self._deferred = self._deferred, set()
+            await self.probes.poll(keys, burst=False, is_routine=True)
+
     async def hold(self) -> None:
         """Pause routine work for a moment in a large fleet, because a failover needs the CPU."""
         pace, now = self._inventory.pace, time.monotonic()
         if (paced := pace.probes) and pace.try_hold(now):
-            await self.probes.call(paced, lambda probe: probe.hold(HOLD_SECONDS))
+            await self.probes.call(paced, lambda probe: probe.hold(pace.held_seconds(now)))
 
     async def prefer_clusters_with_findings(self) -> None:
         pace, topology = self._inventory.pace, self._inventory.last_topology

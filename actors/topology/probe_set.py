@@ -240,13 +240,15 @@ class ProbeSet:
         finally:
             self._assigning.discard(name)
 
-    async def poll(self, keys: Iterable[InstanceKey], *, burst: bool, light: bool = False) -> None:
+    async def poll(
+        self, keys: Iterable[InstanceKey], *, burst: bool, light: bool = False, is_routine: bool = False
+    ) -> None:
         """Poll the given servers immediately. See `Watcher.check_now` for ``burst`` and ``light``."""
         by_probe: defaultdict[str, list[InstanceKey]] = defaultdict(list)
         for key in set(keys):
             by_probe[self._poller_of(key)].append(key)
         calls = (
-            self._clients[name].poll(by_probe[name], burst, light)
+            self._clients[name].poll(by_probe[name], burst, light, is_routine)
             for name in by_probe
             if name in self._clients
         )

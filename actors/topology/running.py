@@ -121,6 +121,7 @@ class RunningTopology:
         self._periodic.spawn(servers.polling.adopt())
         self._periodic.run(servers.polling.probes.update_fallback)
         self._periodic.run(self._work_off_backlog)
+        self._periodic.run(servers.polling.send_deferred)
         every(1.0, self._tick)
         every(1.0, self._report_masters)
         every(2.0, lambda: self._standby.send(servers.now(), self.settings))
@@ -161,16 +162,12 @@ class RunningTopology:
             self._periodic.spawn(self.servers.polling.hold())
         return await self._leader.consider(packed(view))
 
-    async def _make_way(self) -> None:
-        if held := self.servers.inventory.pace.held_seconds(time.monotonic()):
-            await asyncio.sleep(held)
-
     def _digest(self) -> None:
         self.servers.inventory.findings(time.monotonic(), ())
         self.gateways.changed()
 
     async def _tick(self) -> None:
-        await self._make_way()
+        await self.servers.inventory.pace.make_way()
         servers = self.servers
         servers.store_sync.measured.totals.poll_slowdown = servers.inventory.pace.slowdown(time.monotonic())
         servers.store_sync.apply_registrations(utc_now())
@@ -190,7 +187,7 @@ class RunningTopology:
     async def _poll_undecided(self) -> None:
         undecided = self._undecided.at(self.servers.inventory, time.monotonic())
         if undecided:
-            await self.servers.polling.probes.poll(undecided, burst=False)
+            await self.servers.polling.poll_soon(undecided, burst=False)
 
     def analyse(self, urgent: Collection[InstanceKey] = ()) -> None:
         """Analyse the topology and report the current problems to the Leader.
@@ -208,7 +205,7 @@ class RunningTopology:
     async def _work_off_backlog(self) -> None:
         """Continue postponed analyses, forever. Two thirds of the time remain for merging reports."""
         while await self._has_backlog.wait():
-            await self._make_way()
+            await self.servers.inventory.pace.make_way()
             self._has_backlog.clear()
             began = time.monotonic()
             self.analyse()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from services.model.instance import CheckOutcome, Instance, ThreadState
@@ -9,6 +10,7 @@ from services.model.keys import InstanceKey
 
 __all__ = [
     "Changes",
+    "confirming_polls",
     "has_changed_state",
     "has_just_failed",
     "outcome_message",
@@ -55,6 +57,18 @@ def has_just_failed(known: Instance, merged: Instance) -> bool:
     if merged.last_check_outcome.is_connection_failure and not known.last_check_outcome.is_connection_failure:
         return True
     return known.receiver_state is ThreadState.RUNNING and merged.receiver_state is not ThreadState.RUNNING
+
+
+def confirming_polls(changes: Changes, known: Mapping[InstanceKey, Instance]) -> frozenset[InstanceKey]:
+    """Return those of ``poll_now`` that can show a source to be dead. A dead replica's source is not one."""
+    failed = (known[key] for key in changes.urgent if key in known)
+    suspected = {server.master_key for server in failed if server.last_check_outcome.has_replied}
+
+    def has_failed_source(key: InstanceKey) -> bool:
+        source = known.get(known[key].master_key) if key in known else None
+        return source is not None and source.last_check_outcome.is_connection_failure
+
+    return frozenset(key for key in changes.poll_now if key in suspected or has_failed_source(key))
 
 
 def has_changed_state(known: Instance, merged: Instance) -> bool:

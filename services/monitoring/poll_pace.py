@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-__all__ = ["HOLD_SECONDS", "NOTICEABLE_SLOWDOWN", "PollPace"]
+import asyncio
+import time
+
+__all__ = ["NOTICEABLE_SLOWDOWN", "PollPace"]
 
 HOLD_SECONDS = 0.5
 """How long routine work waits for a failover. Most have ended by then."""
+_HOLD_SECONDS_MAX = 1.5
 NOTICEABLE_SLOWDOWN = 1.5
 _REMEMBERED_SECONDS = 30.0
 
 
 class PollPace:
-    """Times are on the inventory's monotonic clock."""
+    """Times are on the monotonic clock."""
 
     def __init__(self) -> None:
         self._slowdowns: dict[str, tuple[float, float]] = {}
-        self._held_until = -HOLD_SECONDS
+        self._held_since = self._held_until = 0.0
 
     def reported(self, probe: str, slowdown: float, now: float) -> None:
         self._slowdowns[probe] = slowdown, now
@@ -33,11 +37,22 @@ class PollPace:
         return max((slowdown for slowdown, _ in self._slowdowns.values()), default=1.0)
 
     def try_hold(self, now: float) -> bool:
-        """Begin a hold, unless that would leave routine work less than half of the time."""
-        if now < self._held_until + HOLD_SECONDS:
-            return False
-        self._held_until = now + HOLD_SECONDS
-        return True
+        """Begin or extend a hold, unless that would leave routine work less than half of the time."""
+        if now >= self._held_until:
+            if now - self._held_until < self._held_until - self._held_since:
+                return False
+            self._held_since = now
+        before, self._held_until = (
+            self._held_until,
+            min(now + HOLD_SECONDS, self._held_since + _HOLD_SECONDS_MAX),
+        )
+        return self._held_until > before
+
+    async def make_way(self) -> None:
+        """Yield to other tasks, and wait until no hold is in force."""
+        await asyncio.sleep(0)
+        while held := self.held_seconds(time.monotonic()):  # noqa: ASYNC110 - a hold can be extended
+            await asyncio.sleep(held)
 
     def held_seconds(self, now: float) -> float:
         return max(0.0, self._held_until - now)

@@ -89,6 +89,8 @@ class Watcher:
         self.key = key
         self.has_finding = False
         """Whether its cluster has a finding, which makes its polls the last to slow down."""
+        self.requested_at = 0.0
+        """When a check was last requested for which a change may be waiting."""
         self._pacer = pacer or Pacer()
         self._timeouts = FairTimeouts(self._pacer)
         self._lane = Lane(lane or asyncio.Semaphore(DEAD_AT_ONCE))
