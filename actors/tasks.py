@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import gc
 import os
+import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,8 @@ __all__ = ["Periodic", "StartFailure", "retry_until_started", "tune_garbage_coll
 
 _log = structlog.get_logger(__name__)
 _RESTART_SECONDS = 0.5
+_SWITCH_SECONDS = 0.0005
+"""Ray's threads need the GIL many times to deliver a call, and wait this long each time for a busy loop."""
 _START_RETRY_SECONDS = 1.0
 
 
@@ -39,6 +42,7 @@ async def retry_until_started(start: Callable[[], Awaitable[None]], failed: Call
             await asyncio.sleep(_START_RETRY_SECONDS)
         else:
             tune_garbage_collector()
+            sys.setswitchinterval(_SWITCH_SECONDS)
             return
 
 

@@ -42,8 +42,8 @@ _IDLE_CORES = 0.25
 class Writer:
     """One client for each server, which writes whenever it can and records the acknowledged writes."""
 
-    def __init__(self, servers: list[MySQLServer], user: str, password: str) -> None:
-        self._login = (user, password)
+    def __init__(self, servers: list[MySQLServer], user: str, password: str, pause: float = 0.001) -> None:
+        self._login, self._pause = (user, password), pause
         self._stop = threading.Event()
         self._rows = itertools.count(1)  # never reused: a failed INSERT may have been committed
         self.acknowledged: dict[int, tuple[int, float]] = {}  # row -> port of the server, time
@@ -83,12 +83,12 @@ class Writer:
                 if not (error.args and error.args[0] in _READ_ONLY):  # then the connection is fine
                     connection = None
                 # Retry less often while another server accepts writes, to avoid adding load.
-                time.sleep(0.01 if time.perf_counter() - self._last > 0.02 else 0.05)
+                time.sleep(0.01 if time.perf_counter() - self._last > 0.019 + self._pause else 0.05)
             else:
                 now = self._last = time.perf_counter()
                 self.acknowledged[row] = server.port, now
                 self.first_at.setdefault(server.port, now)
-                time.sleep(0.001)
+                time.sleep(self._pause)
 
     def _connect(self, server: MySQLServer) -> pymysql.Connection:
         return pymysql.connect(

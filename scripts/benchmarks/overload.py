@@ -40,6 +40,8 @@ _SMALL, _PER_CLUSTER, _POLL_SECONDS, _DYING = 50, 10, 5, 0.2
 _KNOWN_SECONDS, _STORM_SECONDS = 900.0, 12.0
 _FAILOVERS_IN_A_STORM = ((0.1, 1.5), (1.5, 4.0))
 """The periods after a mass failure in which a real master is killed, in seconds."""
+_WRITE_PAUSE_SECONDS = 0.03
+"""Without it, the real clusters would take the CPU time that the node is meant to have."""
 _NODE = "the node"
 _FALSE_ALARM = re.compile(
     r"(?:check +|analysis +(?:Dead|Unreachable)\w+: )(127\.(?!0\.0\.1:)[\d.]+:\d+)(?!\d|: M(?:ySQL|ariaDB) )"
@@ -95,7 +97,7 @@ class _Site:
         """Write to an unused real cluster. Yield a function that kills its master and times the failover."""
         topology = self._real.pop()
         master, servers, account = topology.master, list(topology.servers), topology.accounts.application
-        writer = Writer(servers, account.user, account.password)
+        writer = Writer(servers, account.user, account.password, _WRITE_PAUSE_SECONDS)
 
         def fail_over() -> float:
             nonlocal master
