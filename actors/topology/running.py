@@ -210,6 +210,7 @@ class RunningTopology:
             began = time.monotonic()
             self.analyse()
             self.gateways.changed()
+            await asyncio.sleep(0)  # sending the views to the Leader is part of the cost
             await asyncio.sleep(2 * (time.monotonic() - began))
 
     def report_again(self) -> None:

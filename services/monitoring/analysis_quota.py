@@ -9,7 +9,7 @@ from services.model.topology.tree import Topology
 
 __all__ = ["AnalysisQuota"]
 
-_CLUSTERS_MAX = 12
+_CLUSTERS_MAX = 4
 
 
 class AnalysisQuota:
