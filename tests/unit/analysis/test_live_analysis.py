@@ -134,3 +134,17 @@ def test_a_newer_poll_of_an_unchanged_replica_can_change_the_findings(outcome: C
     fleet.put(replace(replica, checked_at=100.0, seen_at=100.0))
     fleet.check()
     assert before != fleet.findings.all
+
+
+def test_a_replica_that_has_only_received_more_causes_no_analysis() -> None:
+    fleet = AnalyzedFleet(0)
+    replica = Instance(
+        key=KEYS[1], version="9", last_check_outcome=CheckOutcome.OK, checked_at=99.0, seen_at=99.0,
+        master_key=KEYS[0], receiver_state=ThreadState.RUNNING, applier_state=ThreadState.RUNNING,
+    )  # fmt: skip
+    fleet.put(replica)
+    fleet.check()
+    before = fleet.findings.clusters.number
+    fleet.put(replace(replica, checked_at=100.0, seen_at=100.0, received_at=100.0))
+    fleet.check()
+    assert fleet.findings.clusters.number == before
