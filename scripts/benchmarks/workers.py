@@ -45,9 +45,7 @@ def _measure(fleet: Fleet, arguments: argparse.Namespace, cleanups: ExitStack) -
     time.sleep(arguments.seconds)
     after, ended = {name: _usage(used) for name, used in before.items()}, time.monotonic()
     polls = sum(began < at < ended for times in fleet.polls().values() for at in times)
-    print(
-        f"{polls / (ended - began):.0f} polls a second, of {arguments.servers / _POLL_SECONDS:.0f} that are due"
-    )
+    print(f"{polls / (ended - began):.0f} polls a second, of {arguments.servers / _POLL_SECONDS:.0f} due")
     for name, used in after.items():
         cores = Counter[str]()
         for pid in used.keys() & before[name].keys():
