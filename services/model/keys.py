@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import IPv6Address
-
-from services.model.value import Value
 
 __all__ = ["NO_KEY", "InstanceKey", "InvalidInstanceKeyError", "host_and_port", "same_host", "shared_key"]
 
@@ -19,7 +18,8 @@ class InvalidInstanceKeyError(ValueError):
     """Raised when a string is not a valid instance key."""
 
 
-class InstanceKey(Value, frozen=True, order=True, cache_hash=True, gc=False):
+@dataclass(frozen=True, slots=True, order=True)
+class InstanceKey:
     """The address of a MySQL server. Keys sort by host name and then by port, as the API lists them."""
 
     hostname: str
