@@ -45,7 +45,7 @@ class IncomingReports:
             changes, missing = servers.merge(probes.accept(sender.name, sender.ray_node, aged))
             await servers.handle_changes(changes)
             lacking += missing
-            if is_routine and changes.affects_analysis:
+            if is_routine and changes.poll_now:
                 servers.now()  # or the next urgent analysis would have to place these servers
         if is_routine and len(reports) >= _DELTAS_PER_TURN:
             await pace.make_way()

@@ -419,7 +419,8 @@ class Inventory(NamedInstances):
 
     def _add_linked(self, instance: Instance, now: float) -> set[InstanceKey]:
         """Add a server's sources and replicas, and return those that were not yet known."""
-        new = self._linked_servers(instance) - self._instances.keys()
+        # Subtracting the keys would visit every known server.
+        new = {key for key in self._linked_servers(instance) if key not in self._instances}
         if not new:
             return set()
         guessed = self._listed.guessed(instance)

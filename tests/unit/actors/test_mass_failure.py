@@ -60,7 +60,7 @@ def test_a_dead_master_is_analysed_ahead_of_the_backlog_and_the_rest_follows():
     assert analysis_codes(inventory)["master0"] == "DeadMaster"
     assert len(inventory.last_findings.backlog) == waiting
 
-    for _ in range(10):
+    for _ in range(30):
         inventory.findings(time.monotonic(), ())
     assert not inventory.has_backlog
     assert list(analysis_codes(inventory).values()).count("MasterSingleReplicaDead") == 99
