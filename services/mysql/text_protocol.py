@@ -28,6 +28,7 @@ _PACKET_MAX = 0xFFFFFF
 _REPLY_MAX = 256 * 2**20
 _PATTERN_MAX = 2**16
 """A longer result gets no pattern, which would double its memory."""
+_SHARED_ROW_BYTES = 256
 _MORE_RESULTS = 0x0008
 _NAME = 4
 """The index of the column name among the strings of a column definition."""
@@ -147,13 +148,21 @@ class ReplyReader:
                 return _has_next(packet, 3)
             if packet[0] == _ERROR:
                 raise _parse_error(packet)
-            texts = _read_strings(packet, len(self._names))
-            self._add_row(dict(zip(self._names, texts, strict=True)), end)
+            is_shared = known is None and len(self._names) == 2 and len(packet) < _SHARED_ROW_BYTES
+            self._add_row((_shared_row if is_shared else _parse_row)(self._names, packet), end)
 
     def _add_row(self, row: TextRow, end: int) -> None:
         self._rows.append(row)
         self._at = end
         self._ends.append(end - self._begin)
+
+
+def _parse_row(names: tuple[str, ...], packet: bytes) -> TextRow:
+    return dict(zip(names, _read_strings(packet, len(names)), strict=True))
+
+
+_shared_row = lru_cache(maxsize=4096)(_parse_row)
+"""Most servers have the same values of a hundred variables, whose rows would take 30 KiB for each server."""
 
 
 def _recognise(known: Result, data: bytes, at: int) -> Result | None:
