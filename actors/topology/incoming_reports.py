@@ -38,7 +38,9 @@ class IncomingReports:
             pace.reported(sender.name, sender.slowdown, arrived_at)
         is_routine = bool(sender.slowdown) and not sender.is_urgent
         lacking: list[InstanceKey] = []
-        for turn in _in_turns(reports) if is_routine else [reports]:
+        # Each turn that discovers a server reassigns all probes, so a node that is starting takes no turns.
+        takes_turns = is_routine and servers.inventory.unpolled_count < _DELTAS_PER_TURN
+        for turn in _in_turns(reports) if takes_turns else [reports]:
             if is_routine:
                 await pace.make_way()
             aged = with_delay(turn, delay + time.monotonic() - arrived_at)

@@ -79,6 +79,10 @@ class Inventory(NamedInstances):
         return tuple(key for key in self._instances if not self.policy.ignores_host(key))
 
     @property
+    def unpolled_count(self) -> int:
+        return len(self._known.unpolled)
+
+    @property
     def registered(self) -> Collection[InstanceKey]:
         """Return the servers that have a registration, such as a downtime or a promotion rule."""
         return self._known.registered
