@@ -132,10 +132,19 @@ def test_a_standby_of_a_read_only_member_is_not_promoted_while_its_group_takes_w
     else:
         source.execute(f"SELECT group_replication_set_as_primary('{writer.variable('server_uuid')}')")
     with site.watching_only_the_replica() as node:
-        done = orchestray("-c", "promote-standby", "-i", str(site.replica.key), "-U", node.url)
+        command = "-c", "promote-standby", "-i", str(site.replica.key), "-U", node.url
+        # A node that has just started has not recorded the cluster yet.
+        site.until(lambda: "is in a group" in orchestray(*command, "--dry-run").stderr)
+
+        done = orchestray(*command)
 
         assert "is in a group, whose other members may take writes" in done.stderr
         assert site.replica.variable("read_only") == "1"
+
+        forced = orchestray(*command, "--force")
+
+        assert forced.returncode == 0, forced.stderr
+        assert site.replica.variable("read_only") == "0"
 
 
 @pytest.mark.parametrize("kind", ["single-primary"])

@@ -23,6 +23,18 @@ def await_channel(cluster, source, server):
     cluster.until(lambda: (source.status_on(server) or {}).get("Replica_IO_Running") == "Yes")
 
 
+def replace_master(cluster, source, *, is_planned):
+    """Replace the master, and check that the source's next write reaches the cluster."""
+    old, new, *_ = cluster.servers
+    if is_planned:
+        assert not take_over(cluster, old, new).stderr
+    else:
+        old.kill()
+    await_channel(cluster, source, cluster.master())
+    source.write()
+    source.await_equal_checksums()
+
+
 def assert_refused(cluster, source, old, new, words):
     """Check that the dry run predicts the refusal, and that the channel stays. Return the refusal."""
     cluster.until(lambda: words in take_over(cluster, old, new, "--dry-run").stderr)
@@ -124,34 +136,21 @@ def test_a_delayed_relay_log_is_given_up_only_if_the_source_still_has_it(server_
 @pytest.mark.parametrize("is_planned", [True, False], ids=["takeover", "failover"])
 def test_a_filtered_mariadb_channel_keeps_its_position(mariadbd, is_planned):
     with with_external_source(mariadbd, 2, "migration") as (cluster, source):
-        old, new, _ = cluster.servers
+        old = cluster.servers[0]
         source.server.execute("INSERT INTO outside.skipped VALUES (1)")
         source.await_received(old)
         purge_logs(cluster, source.server)
         cluster.start_node(**source.settings).wait_settled()
         cluster.write()
-        if is_planned:
-            assert not take_over(cluster, old, new).stderr
-        else:
-            old.kill()
-        await_channel(cluster, source, cluster.master())
-        source.write()
-        source.await_equal_checksums()
+        replace_master(cluster, source, is_planned=is_planned)
 
 
 @pytest.mark.parametrize("is_planned", [True, False], ids=["takeover", "failover"])
 def test_a_successor_does_not_acknowledge_the_commits_of_the_source(server_binary, is_planned):
     with with_external_source(server_binary) as (cluster, source):
-        old, new, _ = cluster.servers
         source.enable_semi_sync()
         cluster.start_node(**source.settings).wait_settled()
-        if is_planned:
-            assert not take_over(cluster, old, new).stderr
-        else:
-            old.kill()
-        await_channel(cluster, source, cluster.master())
-        source.write()
-        source.await_equal_checksums()
+        replace_master(cluster, source, is_planned=is_planned)
         assert source.acknowledging_replicas == 0
 
 
