@@ -36,6 +36,8 @@ class TopologyClient(ActorClient["TopologyActor"]):
     # for probes
     assignment = _topology(lambda topology: topology.assignment, seconds=2.0)
     report = _topology(lambda topology: topology.report, seconds=5.0)
+    # A batch that times out is resent in full, which would add to the overload that has delayed it.
+    report_paced = _topology(lambda topology: topology.report, seconds=20.0)
 
     # for the Leader
     events = _topology(lambda topology: topology.events, seconds=2.0)

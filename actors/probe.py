@@ -236,8 +236,9 @@ class Probe:
             number = self._assigned.number if self._assigned is not None else 0
             slowdown = self._pacer.slowdown if len(self._watchers) >= _MANY_SERVERS else 0.0
             sender = Sender(self._name, number, self._place.ray_node, now, is_urgent, slowdown)
+            report = self._topology.report_paced if slowdown and not is_urgent else self._topology.report
             try:
-                lacking = await self._topology.report(encode_reports(reports), sender)
+                lacking = await report(encode_reports(reports), sender)
             except Exception as error:
                 self._reports.failed(is_urgent=is_urgent)
                 due.set()

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Collection, Coroutine
+from dataclasses import replace
 from typing import Any
 
 import structlog
@@ -137,6 +138,8 @@ class KnownServers:
             for instance in (*changes.polled, *changes.moved, *changes.blocked):
                 if instance.key in deposed:
                     self._spawn(self._fence_deposed(instance))
+        if self.inventory.pace.probes:  # in a large fleet, only what a recovery may wait for is urgent
+            changes = replace(changes, urgent=frozenset(filter(self._is_recoverable, changes.urgent)))
         urgent_polls = self._request_polls(changes)
         if changes.affects_analysis:
             self._analyse_soon(changes, urgent_polls)
@@ -158,7 +161,7 @@ class KnownServers:
         """
         inventory, urgent = self.inventory, changes.poll_now
         if inventory.pace.probes:
-            urgent = confirming_polls(changes, inventory.instances)
+            urgent = frozenset(filter(self._is_recoverable, confirming_polls(changes, inventory.instances)))
             if others := changes.poll_now - urgent:
                 self._spawn(self.polling.poll_soon(others, burst=True))
         if urgent:
@@ -167,15 +170,19 @@ class KnownServers:
                 self._spawn(self.polling.hold())
         return urgent
 
+    def _is_recoverable(self, key: InstanceKey) -> bool:
+        """Return whether a recovery filter includes the server's cluster."""
+        cluster, policy = self.inventory.last_topology.cluster_of(key), self.inventory.policy.analysis
+        filters = policy.recovers_master, policy.recovers_intermediate_master
+        return cluster is None or any(includes(cluster.name, cluster.alias) for includes in filters)
+
     def _is_failed_master(self, key: InstanceKey) -> bool:
-        """Return whether the server is unreachable, and is the master of a cluster that may fail over."""
         server, cluster = self.inventory.instances.get(key), self.inventory.last_topology.cluster_of(key)
         return (
             server is not None
             and cluster is not None
             and cluster.master_key == key
             and server.last_check_outcome.is_connection_failure
-            and self.inventory.policy.analysis.recovers_master(cluster.name, cluster.alias)
         )
 
     def prioritise(self, keys: Collection[InstanceKey]) -> None:

@@ -87,7 +87,7 @@ class RunningTopology:
             lambda: self.settings,
             event=self.event,
             spawn=periodic.spawn,
-            analyse=self.analyse,
+            analyse=self._analyse_changes,
             show=self.gateways.changed,
         )
         self.reports = IncomingReports(self.servers, self._digest)
@@ -188,6 +188,13 @@ class RunningTopology:
         undecided = self._undecided.at(self.servers.inventory, time.monotonic())
         if undecided:
             await self.servers.polling.poll_soon(undecided, burst=False)
+
+    def _analyse_changes(self, urgent: Collection[InstanceKey]) -> None:
+        """Analyse now. In a large fleet each analysis is costly, so routine changes join the backlog."""
+        if urgent or not self.servers.inventory.pace.probes:
+            self.analyse(urgent)
+        else:
+            self._has_backlog.set()
 
     def analyse(self, urgent: Collection[InstanceKey] = ()) -> None:
         """Analyse the topology and report the current problems to the Leader.

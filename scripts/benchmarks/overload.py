@@ -234,7 +234,7 @@ class _Benchmark:
         ):
             self._row("    limited to, cores", cores)
             time.sleep(3 * _POLL_SECONDS)
-            median, longest = site.pauses(2 * arguments.seconds)
+            median, longest = site.pauses(arguments.seconds)
             self._row("    longest time without a poll, s", longest, median, 3.0)
             self._row("    failover, s", site.failovers(arguments.real), small, 4.0)
             self._storm(site, 0.0)
@@ -262,7 +262,7 @@ def main() -> None:
     add("--checkout", type=Path, metavar="FOLDER", help="whose node runs with the limit (this one)")
     add("--against", type=Path, metavar="FOLDER", help="compare CPU and replies with this checkout's node")
     add("--real", type=int, default=2, metavar="N", help="real clusters, of two failovers each (2)")
-    add("--seconds", type=int, default=30, help="of measuring at rest (30)")
+    add("--seconds", type=int, default=60, help="of measuring; some queries run once a minute (60)")
     add("--profile", type=Path, metavar="FOLDER", help="profile the actors at rest, into this folder")
     add("--logs", type=Path, metavar="FOLDER", help="keep the nodes' logs")
     arguments = parser.parse_args()

@@ -7,7 +7,9 @@ Statements that change anything are refused.
 from __future__ import annotations
 
 import contextlib
+import gc
 import itertools
+import os
 import random
 import select
 import signal
@@ -285,6 +287,9 @@ class Responder:
 def respond(pipe: Pipe, templates: Templates, clusters: Sequence[Cluster]) -> None:
     """Run a responder process: report the number of listening servers, then serve until terminated."""
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    # A stall here silences thousands of servers at once. The scheduler shares the CPU among sessions.
+    gc.disable()
+    os.setsid()
     responder = Responder(templates, clusters)
     pipe.send(sum(len(cluster.servers) for cluster in clusters))
     responder.run(pipe)
