@@ -10,16 +10,20 @@ from typing import TYPE_CHECKING
 
 from actors.actor_names import GATEWAY, LEADER, TOPOLOGY
 from actors.handles import ActorClient, RemoteMethodFactory
+from actors.packed import packed
 from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
     from actors.gateway.actor import Gateway
+    from actors.gateway.push import Push
     from actors.leader.actor import LeaderActor
     from actors.probe import Probe
     from actors.topology.actor import TopologyActor
     from services.changes.cluster_view import ClusterView
 
 __all__ = ["GatewayClient", "LeaderClient", "ProbeClient", "TopologyClient"]
+
+_SERVERS_PER_SECOND = 500
 
 _topology: RemoteMethodFactory[TopologyActor] = RemoteMethodFactory()
 _leader: RemoteMethodFactory[LeaderActor] = RemoteMethodFactory()
@@ -65,6 +69,9 @@ class TopologyClient(ActorClient["TopologyActor"]):
 
     # for gateways
     snapshot = _topology(lambda topology: topology.snapshot, seconds=2.0)
+    first_snapshot = _topology(
+        lambda topology: topology.snapshot, seconds=20.0
+    )  # a large fleet takes seconds
     listener_files = _topology(lambda topology: topology.listener_files, seconds=2.0)
     discover = _topology(lambda topology: topology.discover, seconds=20.0)
     refresh = _topology(lambda topology: topology.refresh, seconds=20.0)
@@ -116,12 +123,17 @@ class GatewayClient(ActorClient["Gateway"]):
         super().__init__(name)
 
     stop = _gateway(lambda gateway: gateway.stop, seconds=8.0)
-    push = _gateway(lambda gateway: gateway.push, seconds=2.0)
     lead = _gateway(lambda gateway: gateway.lead, seconds=2.0)
     heartbeat = _gateway(lambda gateway: gateway.heartbeat, seconds=0.5)
     hangs = _gateway(lambda gateway: gateway.hangs, seconds=2.0)
     read = _gateway(lambda gateway: gateway.read, seconds=10.0)
     reload = _gateway(lambda gateway: gateway.reload, seconds=8.0)
+
+    async def push(self, push: Push) -> int:
+        """Allow a full push time for its size. If it timed out, the next one would be a full push too."""
+        return await self.call(
+            lambda gateway: gateway.push, 2.0 + push.size / _SERVERS_PER_SECOND, packed(push)
+        )
 
 
 class ProbeClient(ActorClient["Probe"]):

@@ -27,5 +27,5 @@ class Packed(Generic[T]):
 
 
 def packed(value: T) -> T:
-    """Wrap a value for use as an argument of a remote call. The result is not usable locally."""
+    """Wrap a value for use as the argument or the result of a remote call. It is not usable locally."""
     return cast(T, Packed(value))

@@ -162,7 +162,7 @@ class Gateway:
         topology = TopologyClient()
         while True:
             try:
-                return await topology.snapshot(self._name)
+                return await topology.first_snapshot(self._name)
             except NodeError as error:
                 self._state = f"is waiting for the topology: {error}"
                 await asyncio.sleep(_BIND_RETRY_SECONDS)

@@ -49,6 +49,11 @@ class Push:
     measured: Samples | None = None
     """The samples collected since the previous push."""
 
+    @property
+    def size(self) -> int:
+        """Return the number of servers in a full snapshot, or else 0."""
+        return len(self.topology.instances) if isinstance(self.topology, Topology) else 0
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayState:

@@ -15,6 +15,7 @@ from actors.actor_names import TOPOLOGY_LOCK
 from actors.events import EventRecord
 from actors.gateway.push import Push
 from actors.logs import configure_logging
+from actors.packed import packed
 from actors.probe import Assignment, Place, Sender
 from actors.spec import NodeSpec
 from actors.supervision import ORPHAN_SECONDS
@@ -188,7 +189,7 @@ class TopologyActor:
         """Return the push that updates a gateway from push ``number`` of ``run``, or else a full snapshot."""
         running = self._running
         running.servers.inventory.findings(time.monotonic(), ())  # a client may be reading its own change
-        return running.gateways.snapshot(gateway, number if run == self._run else 0)
+        return packed(running.gateways.snapshot(gateway, number if run == self._run else 0))
 
     async def listener_files(self) -> dict[str, bytes]:
         """Return the TLS files of the HTTP API, for a gateway on a worker."""

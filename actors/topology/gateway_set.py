@@ -6,6 +6,7 @@ The head node always has a gateway. Worker gateways are stateless, and start and
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import time
 from collections import deque
@@ -20,7 +21,6 @@ from actors.events import EVENTS_KEPT, EventRecord
 from actors.gateway.actor import Gateway
 from actors.gateway.push import Push
 from actors.handles import create, kill_actor
-from actors.packed import packed
 from actors.ray_nodes import RayNode
 from actors.spec import NodeSpec
 from actors.supervision import ActivityTracker, LockHolder, StartupTracker, supervise_actor
@@ -33,6 +33,7 @@ __all__ = ["GatewaySet"]
 
 _BATCH_SECONDS = 0.25  # changes are collected for this long before they are pushed
 _RETRY_SECONDS = 0.2
+_PING_SECONDS = 2.0
 _NEW_WORKER_SECONDS = 1.0  # maximum delay before a new worker's gateway is started
 _REMOTE_TIMEOUT_FACTOR = 3
 _log = structlog.get_logger(__name__)
@@ -70,17 +71,25 @@ class _Feed:
                 if not isinstance(error, NodeError):
                     _log.exception("failed to push an update to a gateway", gateway=self.gateway.name)
                 self._events = deque((*events, *self._events), EVENTS_KEPT)
-                await asyncio.sleep(_RETRY_SECONDS)
+                await self._wait_until_serving()
                 self._dirty.set()
+
+    async def _wait_until_serving(self) -> None:
+        """A gateway that is starting would unpack a full push only to reject it, and so start even later."""
+        while True:
+            await asyncio.sleep(_RETRY_SECONDS)
+            with contextlib.suppress(NodeError):
+                if not await self.gateway.ping(_PING_SECONDS):
+                    return
 
     async def _push(self, events: tuple[EventRecord, ...], measured: Samples) -> None:
         push = self.pushes.next(events, measured)
-        applied = await self.gateway.push(packed(push))
+        applied = await self.gateway.push(push)
         self.signs.seen()
         self.started.worked = True
         self.pushes.confirm(applied)
         if applied < push.number:  # the gateway restarted or requested a snapshot in the meantime
-            self.pushes.confirm(await self.gateway.push(packed(self.pushes.next())))
+            self.pushes.confirm(await self.gateway.push(self.pushes.next()))
 
 
 async def _is_silent_for(gateway: GatewayClient, seconds: float) -> bool:
