@@ -15,13 +15,19 @@ from actors.packed import Packed
 __all__ = ["RayInProcess"]
 
 
+def _unpacked(value: Any) -> Any:
+    return value.value if isinstance(value, Packed) else value
+
+
 class _Call:
     def __init__(self, method: Any, loop: asyncio.AbstractEventLoop) -> None:
         self._method, self._loop = method, loop
 
     def remote(self, *arguments: Any, **named: Any) -> _Call:
-        arrived = [argument.value if isinstance(argument, Packed) else argument for argument in arguments]
-        self._future = asyncio.run_coroutine_threadsafe(self._method(*arrived, **named), self._loop)
+        async def run() -> Any:
+            return _unpacked(await self._method(*map(_unpacked, arguments), **named))
+
+        self._future = asyncio.run_coroutine_threadsafe(run(), self._loop)
         return self
 
     def future(self) -> Future[Any]:
