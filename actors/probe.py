@@ -180,10 +180,11 @@ class Probe:
         """Start no routine poll for this long."""
         self._pacer.hold(seconds)
 
-    async def prefer(self, keys: frozenset[InstanceKey]) -> None:
-        """Slow down the polls of these servers last, because their clusters have findings."""
+    async def prefer(self, keys: frozenset[InstanceKey], exempt: frozenset[InstanceKey]) -> None:
+        """Slow down the polls of ``keys`` last, and those of ``exempt`` not at all."""
         for key, watcher in self._watchers.items():
             watcher.has_finding = key in keys
+            watcher.set_exempt(key in exempt)
 
     async def _get_assignment(self) -> None:
         while self._assigned is None:

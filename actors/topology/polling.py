@@ -13,7 +13,6 @@ from actors.probe import Assignment
 from actors.probe_room import ProbeCapacity
 from actors.ray_nodes import host_probe_capacity, live_nodes, ray_nodes
 from actors.topology.probe_set import ProbeSet
-from services.analysis import AnalysisCode
 from services.config import Settings
 from services.host.times import utc_now
 from services.host.tls_files import read_copies
@@ -22,6 +21,7 @@ from services.model.records.recoveries import ReportEvent
 from services.model.request_errors import NodeError
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_pace import NOTICEABLE_SLOWDOWN
+from services.monitoring.poll_priorities import poll_priorities
 from services.monitoring.store_sync import StoreSync
 from services.mysql.last_addresses import LastAddress
 from services.mysql.watcher import WatchPolicy
@@ -119,15 +119,8 @@ class Polling:
         pace, topology = self._inventory.pace, self._inventory.last_topology
         if pace.slowdown(time.monotonic()) < NOTICEABLE_SLOWDOWN:
             return
-        found = self._inventory.last_findings.found.items()
-        names = (
-            name
-            for name, findings in found
-            if any(entry.analysis != AnalysisCode.NO_PROBLEM for entry in findings)
-        )
-        clusters = filter(None, map(topology.cluster_by_name, names))
-        keys = packed(frozenset(key for cluster in clusters for key in cluster.instance_keys))
-        await self.probes.call(pace.probes, lambda probe: probe.prefer(keys))
+        preferred, exempt = map(packed, poll_priorities(topology, self._inventory.last_findings.found))
+        await self.probes.call(pace.probes, lambda probe: probe.prefer(preferred, exempt))
 
     async def check(self) -> None:
         """Report servers that are not being polled, and update outdated assignments. Called every second."""

@@ -134,7 +134,7 @@ class RunningTopology:
         every(60.0, partial(servers.take_snapshots, PeriodicSnapshots(time.monotonic())))
         every(1.0, servers.polling.check)
         every(2.0, servers.polling.watch_probes)
-        every(5.0, servers.polling.prefer_clusters_with_findings)
+        every(3.0, servers.polling.prefer_clusters_with_findings)
         every(5.0, servers.synchronise)
         every(5.0, self._recovery_totals.update)
         self._supervisor.start(self._periodic)

@@ -20,6 +20,8 @@ _TICK_SECONDS = 0.05
 _WINDOW_SECONDS = 0.5
 _LATE_SHARE = 0.3
 """The process is overloaded if its timers are late for this share of the time."""
+_BUSY_SHARE = 0.25
+"""If it uses less than this share of the remaining time, the delay is not its own, and fewer polls cannot help."""
 _SLOW_REPORT_SECONDS = 0.5
 _DECREASE, _INCREASE, _INCREASE_WHEN_IDLE = 0.75, 1.08, 1.3
 _SLOWDOWN_MAX = 12.0
@@ -91,13 +93,14 @@ class Pacer:
 
     async def run(self) -> None:
         while await self._has_demand.wait():
-            began, late_before = time.monotonic(), self.late_seconds
+            began, late_before, used_before = time.monotonic(), self.late_seconds, time.process_time()
             while (now := time.monotonic()) - began < _WINDOW_SECONDS:
                 await asyncio.sleep(_TICK_SECONDS)
                 elapsed = time.monotonic() - now
                 self.late_seconds += max(0.0, elapsed - _TICK_SECONDS)
                 self.release(min(elapsed, 2 * _TICK_SECONDS))
-            self.adjust((self.late_seconds - late_before) / (now - began))
+            late, used = self.late_seconds - late_before, time.process_time() - used_before
+            self.adjust(late / (now - began), used / (now - began))
 
     def release(self, seconds: float) -> None:
         """Wake as many waiting polls as the rate allows in this time."""
@@ -110,9 +113,10 @@ class Pacer:
                 self._credit -= 1
                 wake()
 
-    def adjust(self, late_share: float) -> None:
+    def adjust(self, late_share: float, cpu_share: float) -> None:
         """Lower the rate quickly after a period of overload, and raise it slowly unless the load is light."""
-        is_overloaded, self._is_reporting_slow = late_share > _LATE_SHARE or self._is_reporting_slow, False
+        is_behind = late_share > _LATE_SHARE and cpu_share > _BUSY_SHARE * (1 - late_share)
+        is_overloaded, self._is_reporting_slow = is_behind or self._is_reporting_slow, False
         if is_overloaded and self._demand:
             self._rate = max(min(self._rate, self._demand) * _DECREASE, self._demand / _SLOWDOWN_MAX)
         else:

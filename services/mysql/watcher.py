@@ -111,7 +111,7 @@ class Watcher:
         self._speaks_http: bool | None = None
         self._commits = CommitSampler()
         self._failures = 0
-        self._fast_reconnect = False
+        self._fast_reconnect = self._is_exempt = False
         self._phase: float | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._own_name = ReportedNameVerifier(key, login, policy.names, timeout=policy.connect_timeout)
@@ -184,6 +184,12 @@ class Watcher:
             self._wake.wake_up()
         self._fast_reconnect = enabled
 
+    def set_exempt(self, is_exempt: bool) -> None:
+        """Exempt the server's polls from pacing, or end that."""
+        if is_exempt and not self._is_exempt:
+            self._wake.wake_up()
+        self._is_exempt = is_exempt
+
     async def _run(self) -> None:
         while True:
             self._wake.reset()
@@ -225,7 +231,7 @@ class Watcher:
                 pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
                 is_routine, self._light = not (self._light or self._fast_reconnect), False
                 await self._wait_for_next_poll(pause)
-                if is_routine and not self._wake.rings:
+                if is_routine and not (self._wake.rings or self._is_exempt):
                     await self._wait_for_turn()
 
     def _count_failure(self, observation: Observation) -> None:

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
+from services.monitoring.poll_priorities import poll_priorities
 from services.node import finding_reports
 from tests.unit.actors.findings_harness import UTC, FindingsHarness, inventory_with
 
@@ -64,6 +65,18 @@ def test_a_dead_master_is_analysed_ahead_of_the_backlog_and_the_rest_follows():
         inventory.findings(time.monotonic(), ())
     assert not inventory.has_backlog
     assert list(analysis_codes(inventory).values()).count("MasterSingleReplicaDead") == 99
+
+
+def test_clusters_in_trouble_keep_their_poll_rate_up_to_a_limit_and_those_with_a_master_first():
+    numbers = range(150)
+    inventory = inventory_with(*map(master, numbers), *map(replica, numbers))
+    observe(inventory, *(dead(server(number)) for number in range(148) for server in (master, replica)))
+    observe(inventory, dead(replica(148)))
+    found = inventory.findings(time.monotonic()).found
+    preferred, exempt = poll_priorities(inventory.last_topology, found)
+    assert len(preferred) == 2 * 149 and len(exempt) == 200
+    assert {master(148).key, replica(148).key} <= exempt
+    assert master(149).key not in preferred | exempt
 
 
 def test_a_cluster_is_analysed_only_after_its_record_was_updated():

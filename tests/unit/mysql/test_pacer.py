@@ -42,7 +42,7 @@ class Fleet:
                     if self.pacer.queue(partial(self._poll, server), RANKS[server]) is None:
                         self._poll(server)
                 self.pacer.release(TICK)
-            self.pacer.adjust(float(self.polls.total() - before > capacity * 10 * TICK))
+            self.pacer.adjust(float(self.polls.total() - before > capacity * 10 * TICK), 0.5)
 
 
 def test_polls_slow_down_evenly_to_the_capacity_and_recover(monkeypatch):
@@ -62,6 +62,15 @@ def test_polls_slow_down_evenly_to_the_capacity_and_recover(monkeypatch):
     assert fleet.pacer.slowdown == pytest.approx(1, abs=0.05)
 
 
+@pytest.mark.parametrize(("cpu_share", "is_slowed"), [(0.06, False), (0.4, True)])
+def test_late_timers_slow_the_polls_only_if_the_process_is_busy(cpu_share, is_slowed):
+    pacer = Pacer()
+    pacer.set_demand(250, INTERVAL)
+    for _ in range(50):
+        pacer.adjust(0.5, cpu_share)
+    assert (pacer.slowdown > 1) == is_slowed
+
+
 def test_a_hold_delays_polls_but_drops_none(monkeypatch):
     fleet = Fleet(monkeypatch)
     fleet.pacer.hold(0.51)
@@ -73,7 +82,7 @@ def test_a_hold_delays_polls_but_drops_none(monkeypatch):
 
 def test_a_process_with_few_servers_is_never_paced():
     pacer = Pacer()
-    pacer.adjust(1.0)
+    pacer.adjust(1.0, 0.5)
     pacer.hold(60)
     assert pacer.queue(lambda: None, Rank.ORDINARY) is None
 
