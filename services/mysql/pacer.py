@@ -21,7 +21,7 @@ _WINDOW_SECONDS = 0.5
 _LATE_SHARE = 0.3
 """The process is overloaded if its timers are late for this share of the time."""
 _BUSY_SHARE = 0.25
-"""If it uses less than this share of the remaining time, the delay is not its own, and fewer polls cannot help."""
+"""If it works for less than this share of the remaining time, fewer polls would not reduce the delay."""
 _SLOW_REPORT_SECONDS = 0.5
 _DECREASE, _INCREASE, _INCREASE_WHEN_IDLE = 0.75, 1.08, 1.3
 _SLOWDOWN_MAX = 12.0
