@@ -151,8 +151,10 @@ class RaftNode(Driver):
                 await self._wait_until_applied(entry, _YIELD_SECONDS + round_trips.allowance(3))
             return
         self._changes.wanted(member, is_member=False)
-        await self.hand_over()
-        await self._wait_for_leader_change(lambda: self.leader not in (None, member))
+        for _ in range(2):  # on a busy host, a transfer can time out, or this member can win again
+            if self.leader in (None, member):
+                await self.hand_over()
+                await self._wait_for_leader_change(lambda: self.leader not in (None, member))
         replies: list[bytes] = []
 
         def collect_reply(_member: str, reply: bytes) -> bool:

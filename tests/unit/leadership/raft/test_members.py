@@ -133,9 +133,17 @@ async def test_a_dead_member_is_replaced_and_the_new_member_list_overrides_the_c
     assert members.nodes[dead].leader is None
 
 
-async def test_the_leader_hands_over_before_it_is_removed(members):
+@pytest.mark.parametrize("fails_once", [False, True])
+async def test_the_leader_hands_over_before_it_is_removed(members, fails_once):
     leader, *others = await members.names_leader_first()
-    await members.nodes[leader].change_member(leader, is_member=False)
+    node = members.nodes[leader]
+
+    async def time_out():
+        del node.hand_over
+
+    if fails_once:
+        node.hand_over = time_out
+    await node.change_member(leader, is_member=False)
     await members.wait_until_settled(others)
     assert (await members.leader()).config.node_id in others
 
