@@ -10,7 +10,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.reasons import observe_only_reason
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
-from services.model.durability_policy import is_pending_writable
+from services.model.durability_policy import is_pending_writable, is_unprotected
 from services.model.keys import InstanceKey
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
@@ -80,6 +80,9 @@ class DurabilityKeeper:
             return None
         if not self._runner.locks.is_free(cluster.id, State.OPERATING):
             return None
+        has_lapsed = master.durability.is_protected and is_unprotected(master)
+        if has_lapsed and self._runner.is_outdated(view, master.key):
+            return None  # the poll may be from before semi-sync was enabled
         settings = self._runner.settings_of(view)
         policy = replace(durability_policy(settings), is_paused=not self._coordinator.may_heal(cluster.id))
         repairs = settings.RecoverNonWriteableMaster

@@ -63,6 +63,7 @@ _REGRANT_SECONDS = 15.0
 
 _URGENT_FIELDS = (
     "receiver_state", "applier_state", "last_io_errno", "last_sql_errno", "master_key", "read_only",
+    "semi_sync_master_enabled", "semi_sync_master_status", "semi_sync_master_timeout_ms",
 )  # fmt: skip
 """The fields that the analysis depends on and that can change between consecutive checks."""
 

@@ -131,7 +131,8 @@ def test_two_nodes_create_the_store_together_however_long_it_takes(
 ):
     monkeypatch.setattr(mysql_migrate, "OPEN_LIMIT_SECONDS", 3.0)
     began = time.monotonic()
-    with under_ndb_rules(new_backend, ddl_seconds=0.1) as backend, ThreadPoolExecutor() as nodes:
+    per_table = 3.0 / len(migrated)  # so that the delays alone exceed the limit
+    with under_ndb_rules(new_backend, ddl_seconds=per_table) as backend, ThreadPoolExecutor() as nodes:
         list(nodes.map(prepare_mysql, [backend, backend]))
     assert time.monotonic() - began > 3.0
     assert definitions(mysql_server, "made") == migrated

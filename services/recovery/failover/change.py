@@ -238,9 +238,9 @@ def _build_conclusion(
 
 
 def _missed_a_replica(run: ChangeRun, view: ClusterView) -> bool:
-    """Return whether the failover got no session on a replica that polls reach. A retry may then succeed."""
+    """Return whether the failover could not use a replica that polls reach. A retry may then succeed."""
     excluded = (replica.key for last in run.env.record.decisions[-1:] for replica in last.frozen.unreachable)
-    polled = (view.instance(key) for key in excluded if not run.env.sessions.has_reached(key))
+    polled = map(view.instance, excluded)
     return any(replica is not None and replica.is_last_check_valid for replica in polled)
 
 

@@ -20,6 +20,7 @@ import pytest
 from services.analysis import AnalysisCode
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.deposed import fence_deposed
+from services.changes.sessions import Sessions
 from services.host.times import utc_now
 from services.leadership.election.lease_election import LeaseElection
 from services.model.instance import CheckOutcome
@@ -41,7 +42,7 @@ from tests.support.mysql.reusable_topology import ReusableTopology
 from tests.support.mysql.server_state import replicates_from, state_of
 from tests.support.mysql.servers import connect
 from tests.support.paths import ROOT
-from tests.support.waiting import wait_until, wait_until_async
+from tests.support.waiting import MARGIN, wait_until, wait_until_async
 
 pytestmark = pytest.mark.long
 
@@ -433,6 +434,30 @@ async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
     node.coordinator.consider(await node.view())
     assert node.coordinator.busy_clusters
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
+    assert len(harness.writable()) == 1
+
+
+async def test_a_failover_that_was_refused_because_a_replica_stalled_briefly_is_retried(
+    harness: RecoveryHarness, nodes: list[CoordinatorNode], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, stalls, prepare = nodes[0], harness.replicas[0], Sessions.prepare
+
+    async def connect_and_stall(sessions: Sessions, instances: Any) -> None:
+        await prepare(sessions, instances)
+        stalls.pause()
+
+    harness.master.kill()
+    view = await node.view()
+    with monkeypatch.context() as patch:
+        patch.setattr(Sessions, "prepare", connect_and_stall)
+        node.coordinator.consider(view)
+        await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
+    stalls.resume()
+    assert harness.writable() == []
+    deadline = time.monotonic() + 10 * MARGIN
+    while not harness.writable() and time.monotonic() < deadline:
+        node.coordinator.consider(await node.view())
+        await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
     assert len(harness.writable()) == 1
 
 

@@ -192,3 +192,21 @@ async def test_a_requested_check_is_reported_immediately_even_during_a_burst(
         check_speed(time.monotonic() - began, 0.5)
     finally:
         await watcher.stop()
+
+
+async def test_enabled_semi_sync_is_reported_by_the_first_check_of_a_burst(
+    mariadb_server: StandaloneServer,
+) -> None:
+    """Until that report, a master that the policy has just protected seems to have lost its protection."""
+    polls, login = Polls(), Login(mariadb_server.user, mariadb_server.password)
+    watcher = Watcher(mariadb_server.key, login, WatchPolicy(poll=600.0), polls.add)
+    watcher.start()
+    try:
+        await wait_until_async(lambda: polls.seen)
+        with mock.patch("services.mysql.watcher.BURST_SECONDS", (0.0, 600.0, 600.0)):
+            mariadb_server.execute("SET GLOBAL rpl_semi_sync_master_enabled = ON")
+            watcher.check_now(burst=True)
+            await wait_until_async(lambda: polls.seen[-1].instance.semi_sync_master_enabled)
+    finally:
+        mariadb_server.execute("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
+        await watcher.stop()
