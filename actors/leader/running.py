@@ -214,7 +214,7 @@ class RunningLeader:
             await self.store.audit.add(AuditEntry(at=utc_now(), type="leader", message=message))
 
     async def fence_deposed(self, instance: Instance) -> None:
-        """Set a reachable deposed master read-only before anything else (rule 12 in docs/recovery.md)."""
+        """Set a reachable deposed master read-only before anything else (failover rule 12)."""
         mandate = self.election_loop.mandate()
         if mandate is not None:
             await self.healing.returning.answered(instance, mandate)

@@ -208,4 +208,4 @@ def _plan_lines(cluster: dict[str, Any]) -> Iterator[str]:
             stated.add(step["Cost"])
             yield f"       cost: {step['Cost']}"
     if cluster["PlanLimit"] and any(problem["IsPlanned"] for problem in cluster["Problems"]):
-        yield f"  plan: none for the settings (docs/servers.md) while {cluster['PlanLimit']}"
+        yield f"  plan: none for the settings (docs/start/servers.md) while {cluster['PlanLimit']}"

@@ -1,4 +1,4 @@
-"""Decides whether a problem is actionable, and lists the supporting facts ("Evidence" in docs/recovery.md).
+"""Decides whether a problem is actionable, and lists the supporting facts.
 
 An analysis code is derived from polls of many servers at slightly different times. A server that appears to
 be dead therefore causes no change until all of these conditions hold:

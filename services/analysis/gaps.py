@@ -107,7 +107,7 @@ def _gtid_warning(facts: Facts) -> str:
     first = (
         ""
         if master.is_mariadb or master.gtid_mode == "ON"
-        else "enable gtid_mode online (docs/versions.md), then "
+        else "enable gtid_mode online (docs/reference/versions.md), then "
     )
     return (
         f"not all replicas of {master.key} use GTID{pseudo}, so a failover {effect}: {first}run "

@@ -31,7 +31,7 @@ ADVICE = {
         "resort: finish the upgrade"
     ),
     AnalysisCode.DIFFERENT_GTID_MODES: (
-        "{key} and its replicas differ in gtid_mode: set it to ON everywhere (docs/versions.md)"
+        "{key} and its replicas differ in gtid_mode: set it to ON everywhere (docs/reference/versions.md)"
     ),
     AnalysisCode.ERRANT_GTID: (
         "a replica of {key} has errant transactions, which limit its promotion: check them with "

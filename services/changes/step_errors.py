@@ -1,4 +1,4 @@
-"""Defines the errors that a step can raise. The rule numbers refer to docs/recovery.md.
+"""Defines the errors that a step can raise. The rule numbers refer to docs/concepts/failover.md.
 
 A step can also raise ``services.mysql.session.MandateOverError``, after which the term makes no more changes.
 """

@@ -1,1 +1,1 @@
-"""The cluster record, its transitions and the write gate. docs/cluster-record.md explains them."""
+"""The cluster record, its transitions and the write gate. docs/concepts/cluster-record.md explains them."""

@@ -56,7 +56,7 @@ class ClusterValues(Kind[FrozenMap[Any]]):
             if name not in BY_CLUSTER:
                 why = "cannot be set per cluster" if name in self.kinds else "is not a known key"
                 raise InvalidValueError(
-                    f"{display_value(name)} {why}; remove it (docs/configuration.md "
+                    f"{display_value(name)} {why}; remove it (docs/reference/configuration.md "
                     "lists the per-cluster keys)"
                 )
             try:

@@ -45,7 +45,7 @@ class KeyValueKeys(RecoveryKeys):
     PublishReaders: bool = key(
         FLAG,
         False,
-        "publish the [readers](publishing.md#readers) too, and report their changes to `WebhookURL`",
+        "publish the [readers](../deploy/routing.md#readers) too, and report their changes to `WebhookURL`",
         own=True,
     )
     ConsulAddress: str = key(TEXT, "", "address of Consul, such as `host:8500`", restart=True)

@@ -22,7 +22,7 @@ UNSUPPORTED = "orchestray does not support this"
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """The metadata of a configuration key, as listed in ``docs/configuration.md``."""
+    """The metadata of a configuration key, as listed in ``docs/reference/configuration.md``."""
 
     name: str
     group: str

@@ -71,7 +71,7 @@ class ReturningServers:
         self._reported: dict[InstanceKey, str] = {}
 
     async def answered(self, instance: Instance, mandate: Mandate) -> None:
-        """Fence a deposed master that is reachable again, before all else (rule 12 in docs/recovery.md)."""
+        """Fence a deposed master that is reachable again, before all else (failover rule 12)."""
         key = instance.key
         if self._runner.observes_only:
             await self._report_return(instance)

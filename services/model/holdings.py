@@ -39,7 +39,7 @@ class ReplicaTransactions:
     unreadable: str = ""
     """The reason why the replica's transactions could not be determined, or "" if they could."""
     unknown: bool = False
-    """The replica may have more transactions, so no other is promoted (rule 10 in docs/recovery.md)."""
+    """The replica may have more transactions, so no other is promoted (failover rule 10)."""
 
     @property
     def all(self) -> TransactionSet:

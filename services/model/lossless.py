@@ -25,7 +25,7 @@ class UnsafeSetting:
 
 
 def why_not_lossless(master: Instance) -> str:
-    """Return why a failover could lose acknowledged commits, or "" (rule 3 in docs/recovery.md)."""
+    """Return why a failover could lose acknowledged commits, or "" (failover rule 3)."""
     worst = next(unsafe_settings(master), None)
     if worst is not None:
         return worst.text

@@ -32,13 +32,13 @@ _DENIED = frozenset({1044, 1045, 1130, 1251, 1698, 1862, 3118, 3159, 4151})
 _LOCKED = "the account is locked: run ALTER USER ... ACCOUNT UNLOCK"
 _ADVICE = {
     1040: "the server has too many connections: raise max_connections or close some connections",
-    1044: "grant the account the privileges listed in docs/servers.md",
+    1044: "grant the account the privileges listed in docs/start/servers.md",
     1045: "check MySQLTopologyUser and MySQLTopologyPassword, and the account's host part",
     1095: "grant the account CONNECTION_ADMIN and SYSTEM_USER (MariaDB: CONNECTION ADMIN)",
     1129: "the server has blocked this host after failed handshakes: run `mysqladmin flush-hosts` on it",
     1130: "create the account for this host, or for '%'",
     1142: f"GRANT SELECT ON {MYSQL_READS} TO the account of MySQLTopologyUser",
-    1227: "grant the account the privileges listed in docs/servers.md",
+    1227: "grant the account the privileges listed in docs/start/servers.md",
     1698: "the account allows only socket authentication: set a password for it",
     3118: _LOCKED,
     4151: _LOCKED,  # MariaDB

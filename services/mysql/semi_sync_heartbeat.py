@@ -27,7 +27,7 @@ def heartbeat_query(known: Instance, *, counts_commits: bool = False) -> str:
         )
         sql += f"; SHOW GLOBAL STATUS WHERE Variable_name IN ({', '.join(names)})"
     elif has_lossless_settings(known):
-        # SHOW STATUS is more expensive, and only the lossless check (rule 3 in docs/recovery.md) needs it.
+        # SHOW STATUS is more expensive, and only the lossless check (failover rule 3) needs it.
         sql += f"; SHOW GLOBAL STATUS LIKE '{known.semi_sync_source_names.source_clients}'"
     return sql
 

@@ -45,7 +45,7 @@ class PromotionPolicy:
     """Keep unapplied relay logs: the master has lost data, so they may hold a transaction's last copy."""
     designated: InstanceKey = NO_KEY
     undrainable: frozenset[InstanceKey] = frozenset()
-    """Replicas that have failed to apply their relay logs (rule 1 in docs/recovery.md)."""
+    """Replicas that have failed to apply their relay logs (failover rule 1)."""
     drained: frozenset[InstanceKey] = frozenset()
     """Replicas without GTID that have applied every complete transaction in their relay logs."""
     unfit: Mapping[InstanceKey, str] = field(default_factory=dict)
@@ -59,7 +59,7 @@ class PromotionPolicy:
     """Whether ``FenceProcesses`` are configured to fence the failed master."""
     fence_required: bool = True
     forced: bool = False
-    """Whether an operator accepted the reported loss, overriding rules 1, 3 and 10 in docs/recovery.md."""
+    """Whether an operator accepted the reported loss, overriding failover rules 1, 3 and 10."""
     reopens: bool = False
     """Whether an operator forced the failover, which makes a cluster writable that was set read-only."""
     must_promote_co_master: bool = True

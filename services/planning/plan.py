@@ -37,7 +37,7 @@ _Options = TypeVar("_Options", bound=StepOptions)
 
 @dataclass(frozen=True, slots=True)
 class SemiSync:
-    """The source-side semi-sync settings that a new master inherits (rule 11 in docs/recovery.md)."""
+    """The source-side semi-sync settings that a new master inherits (failover rule 11)."""
 
     wait_point: str
     wait_count: int
@@ -270,7 +270,7 @@ class Refusal:
 
     @property
     def rule(self) -> str:
-        """Return the number of the rule in docs/recovery.md that forbids the failover, as "rule N"."""
+        """Return the number of the rule in docs/concepts/failover.md that forbids it, as "rule N"."""
         return f"rule {_RULE_NUMBERS[self.cause.code]}"
 
     @property

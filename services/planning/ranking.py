@@ -1,4 +1,4 @@
-"""Ranks a master's replicas by the outcome of promoting each of them (rule 2 in docs/recovery.md).
+"""Ranks a master's replicas by the outcome of promoting each of them (failover rule 2).
 
 Promotion rules mean the same as in orchestrator. A ``must`` or ``prefer`` replica ranks above the others,
 even if it is in another data center or has to catch up first. It is promoted directly, whereas orchestrator

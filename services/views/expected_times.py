@@ -1,6 +1,6 @@
 """Estimates the duration of recovery steps.
 
-The figures are medians of failovers on a single host with idle disks (docs/performance.md has the breakdown).
+The figures are medians of failovers on a single host with idle disks.
 If a replica must apply its relay log first, its replication lag is added.
 """
 

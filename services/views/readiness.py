@@ -22,7 +22,7 @@ __all__ = ["readiness_issues", "readiness_notes"]
 
 _FIXES = {
     CheckOutcome.DENIED: "check MySQLTopologyUser and MySQLTopologyPassword, or create the account "
-    "(docs/servers.md)",
+    "(docs/start/servers.md)",
     CheckOutcome.UNRESOLVED: "correct the name in DiscoverySeeds, in DNS, or in the server's report_host",
     CheckOutcome.NOT_MYSQL: "correct the port",
 }
@@ -203,7 +203,9 @@ def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -
         fixes.append("then run this check again")
     elif statements:
         fixes.append(f"on {master.key}: {statements}")
-    fixes.append('or let orchestray manage semi-sync: "DurabilityPolicy": "lossless" (docs/durability.md)')
+    fixes.append(
+        'or let orchestray manage semi-sync: "DurabilityPolicy": "lossless" (docs/concepts/durability.md)'
+    )
     why = "semi-sync is not installed" if master in without else issues[0].text
     yield ReadinessIssue(f"a failover can lose acknowledged writes: {why}", tuple(fixes), is_planned=True)
 

@@ -159,7 +159,7 @@ def test_with_hold_down_a_restarted_master_stays_master(
 def test_without_hold_down_there_is_one_failover_and_the_old_master_is_fenced(
     watched_cluster: WatchedCluster, client: WritingClient
 ) -> None:
-    """The old master restarts writable, as configured, after the failover (rule 12 of docs/recovery.md)."""
+    """The old master restarts writable, as configured, after the failover (failover rule 12)."""
     node, topology = watched_cluster.node, watched_cluster.topology
     node.configure(FailureHoldDownMilliseconds=0)
     node.api("reload-configuration")

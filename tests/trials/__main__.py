@@ -1,4 +1,4 @@
-"""Failover trials on real servers, judged from what servers and clients saw. See docs/trials.md."""
+"""Failover trials on real servers. See docs/development/trials.md."""
 
 from __future__ import annotations
 

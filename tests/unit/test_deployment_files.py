@@ -188,7 +188,7 @@ async def test_the_shipped_probes_need_no_password_and_no_prefix(method: str, tm
     (pods,) = [manifest["spec"]["template"] for manifest in _manifests() if manifest["kind"] == "StatefulSet"]
     (container,) = pods["spec"]["containers"]
     paths = [container[f"{kind}Probe"]["httpGet"]["path"] for kind in ("startup", "readiness", "liveness")]
-    for page in ("api.md", "proxies.md"):
+    for page in ("reference/api.md", "deploy/routing.md"):
         paths += re.findall(r"option httpchk GET (\S+)", (ROOT / "docs" / page).read_text())
     keys = {"HTTPAuthUser": "dba", "HTTPAuthPassword": "secret", "AuthUserHeader": "X-User"}
     async with (

@@ -1,11 +1,11 @@
-"""The route counts in docs/api.md match the route table."""
+"""The route counts in docs/reference/api.md match the route table."""
 
 from __future__ import annotations
 
 from tests.support.outside.orchestrator_routes import counts
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "docs" / "api.md"
+PAGE = ROOT / "docs/reference/api.md"
 
 
 def test_documented_route_counts_match_the_route_table() -> None:

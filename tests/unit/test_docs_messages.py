@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from tests.support.paths import ROOT
 
 SECTIONS = (
-    ("monitoring", "Errors of `/api/health`"),
-    ("monitoring", "Warnings of `/api/health`"),
-    ("api", "Which node to ask"),
+    ("operate/monitoring", "Errors of `/api/health`"),
+    ("operate/monitoring", "Warnings of `/api/health`"),
+    ("reference/api", "Which node to ask"),
 )
 """Each table row in these sections begins with a message, in which ``…`` marks the variable parts."""
 
@@ -34,7 +34,7 @@ def _quoted_messages() -> Iterator[str]:
         section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
         for cell in re.findall(r"^\| (`[^|]*) \|", section, re.MULTILINE):
             yield from re.findall(r"`([^`]+)`", cell)
-    page = (ROOT / "docs" / "monitoring.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/operate/monitoring.md").read_text(encoding="utf-8")
     for cell in re.findall(r"^\| `[a-z]+` \| [^|]+ \| ([^|]+) \|$", page, re.MULTILINE):
         yield from re.findall(r"`([^`]+)`", cell)  # parts of events to watch for
 

@@ -28,7 +28,7 @@ BACKENDS = (
 
 def test_each_guarantee_gate_and_backend_cites_at_least_one_test() -> None:
     promises = re.findall(r"^\* \*\*([A-Z])\*\* \S", TESTS, re.MULTILINE)
-    setups = re.findall(r"^\| (\d+) \| ", read_page("deployment"), re.MULTILINE)
+    setups = re.findall(r"^\| (\d+) \| ", read_page("deploy/install"), re.MULTILINE)
     cited = cited_tests(TESTS)
     assert list(cited) == [*promises, *setups, *GATES, *BACKENDS, "Released stores"]
     assert len(promises) > 20 and setups

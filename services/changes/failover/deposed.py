@@ -1,4 +1,4 @@
-"""Fences a deposed master as soon as it is reachable again (rule 12 in docs/recovery.md)."""
+"""Fences a deposed master as soon as it is reachable again (failover rule 12)."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ async def _stop_events(instance: Instance, session: FencedSession) -> tuple[str,
 async def _describe_loss(
     old: Instance, executed: TransactionSet, deposed: DeposedMaster, login: Login, store: Store
 ) -> str:
-    """Describe exactly which transactions only the old master has (rule 10 in docs/recovery.md)."""
+    """Describe exactly which transactions only the old master has (failover rule 10)."""
     masters = [
         cluster.master_key for cluster in await store.clusters.load() if cluster.id == deposed.cluster_id
     ]

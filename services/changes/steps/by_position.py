@@ -1,6 +1,6 @@
 """Helpers for replicas that use file and position instead of GTID.
 
-A relay log counts as applied (rule 1 in docs/recovery.md) once its last complete transaction is executed. A
+A relay log counts as applied (failover rule 1) once its last complete transaction is executed. A
 transaction that the master sent only in part is never executed, but it was never acknowledged either.
 """
 

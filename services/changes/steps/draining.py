@@ -1,4 +1,4 @@
-"""Waits until a replica has applied given transactions (rule 1 in docs/recovery.md)."""
+"""Waits until a replica has applied given transactions (failover rule 1)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fences a server that must no longer accept writes (rules 8 and 12 in docs/recovery.md).
+"""Fences a server that must no longer accept writes (failover rules 8 and 12).
 
 Setting read_only waits for running statements, and for commits whose semi-sync acknowledgement will never
 arrive. Such a commit survives KILL. Only disabling source-side semi-sync releases it, but that would report

@@ -106,7 +106,7 @@ async def fetch_missing_transactions(step: Step, env: Environment) -> None:
 
 @implements(StepKind.DIAL_OLD_MASTER)
 async def recheck_old_master(step: Step, env: Environment) -> None:
-    """Recheck the old master (rule 12 in docs/recovery.md). Fence it if it is up, and abort if it is ahead.
+    """Recheck the old master (failover rule 12). Fence it if it is up, and abort if it is ahead.
 
     Its state is journalled before it is fenced, so that any rollback, even after a crash, can restore writes.
     """
@@ -173,7 +173,7 @@ async def fence_and_read(step: Step, env: Environment, session: FencedSession) -
 
 @implements(StepKind.SEMI_SYNC_SOURCE)
 async def semi_sync_source(step: Step, env: Environment) -> None:
-    """Apply and verify the old master's semi-sync settings before writes (rule 11 in docs/recovery.md)."""
+    """Apply and verify the old master's semi-sync settings before writes (failover rule 11)."""
     if step.semi_sync is None:
         raise StepFailedError(step, "the plan contains no semi-sync settings")
     session = await env.sessions.on(step.instance)

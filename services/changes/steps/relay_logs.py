@@ -1,4 +1,4 @@
-"""Reads a server's executed and retrieved transactions, and protects relay logs (rule 1 in docs/recovery.md).
+"""Reads a server's executed and retrieved transactions, and protects relay logs (failover rule 1).
 
 MariaDB with GTID discards the relay log at every CHANGE MASTER, and at any START while both threads are
 stopped. MySQL discards it at a CHANGE while both threads are stopped.

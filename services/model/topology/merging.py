@@ -42,7 +42,7 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
     """Return the expected state of a newly promoted server that has not been polled since its promotion.
 
     If it fails before its next poll, it must not be mistaken for a replica. It inherits the semi-sync
-    settings of the failed master (rule 11 in docs/recovery.md).
+    settings of the failed master (failover rule 11).
     """
     is_standby = failed is not None and (
         failed.cluster_record.kind is ClusterKind.STANDBY or failed.is_standby

@@ -31,7 +31,7 @@ class AheadReplica:
 def find_ahead_replicas(failed: Instance, replicas: Sequence[Instance]) -> tuple[AheadReplica, ...]:
     """Return the unreachable replicas that were last seen with transactions that no reachable replica has.
 
-    Downtimed replicas are not expected back. Lossless semi-sync is left to rule 3 in docs/recovery.md.
+    Downtimed replicas are not expected back. Lossless semi-sync is left to failover rule 3.
     """
     reachable = [replica for replica in replicas if replica.is_last_check_valid]
     down = [replica for replica in replicas if not replica.is_last_check_valid and not replica.is_downtimed]

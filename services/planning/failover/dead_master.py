@@ -1,4 +1,4 @@
-"""Plans the failover of a dead master, following the rules in docs/recovery.md.
+"""Plans the failover of a dead master, following the rules in docs/concepts/failover.md.
 
 There are two phases, because a candidate can be chosen only when no more transactions arrive. ``plan_freeze``
 stops all IO threads. The replicas are then read again, and ``plan_promotion`` decides on that state.

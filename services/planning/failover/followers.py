@@ -149,7 +149,7 @@ def _apply_durability(
 
 
 def is_lossless_failover(failed: Instance, policy: PromotionPolicy) -> bool:
-    """Return whether the successor provably has every confirmed commit (rule 3 in docs/recovery.md)."""
+    """Return whether the successor provably has every confirmed commit (failover rule 3)."""
     return not policy.forced and not why_not_lossless(failed)
 
 
@@ -208,7 +208,7 @@ def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy
 
 
 def _semi_sync_candidates(replicas: Sequence[Instance]) -> list[Instance]:
-    """List replicas that can use semi-sync, those already using it first (rule 11 in docs/recovery.md).
+    """List replicas that can use semi-sync, those already using it first (failover rule 11).
 
     Semi-sync is never enabled on a multi-source replica: MySQL's plugin would use it on every channel, which
     breaks the channels from asynchronous sources.

@@ -1,4 +1,4 @@
-"""Builds the steps that promote the chosen replica, following the rules in docs/recovery.md."""
+"""Builds the steps that promote the chosen replica, following the rules in docs/concepts/failover.md."""
 
 from __future__ import annotations
 

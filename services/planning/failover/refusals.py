@@ -1,4 +1,4 @@
-"""Explains why a promotion is unsafe, and how to proceed (rules 1, 3, 6 and 10 in docs/recovery.md)."""
+"""Explains why a promotion is unsafe, and how to proceed (failover rules 1, 3, 6 and 10)."""
 
 from __future__ import annotations
 

@@ -209,7 +209,7 @@ def _choose_donor(request: RebuildRequest, target: Instance, master: Instance, s
     ):
         raise MoveRefusedError(
             f"{target.key} runs {target.version}, which does not support CLONE: set RebuildProcesses (see "
-            "docs/rebuild.md)"
+            "docs/operate/rebuild.md)"
         )
     members = [
         peer for peer in servers if peer.cluster_name == master.cluster_name and peer.key != target.key

@@ -1,4 +1,4 @@
-"""Tracks which replicas may hold a master's acknowledged commits (rule 3 in docs/recovery.md).
+"""Tracks which replicas may hold a master's acknowledged commits (failover rule 3).
 
 A master reports only the number of its semi-sync clients. That number is matched against the server ids in
 SHOW REPLICAS and the replicas' own settings. A replica that becomes unreachable, loses its relay log or is

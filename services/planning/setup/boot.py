@@ -46,7 +46,7 @@ def boot_notes(master: ServerSetup, goal: SetupGoal) -> Iterator[str]:
         return
     key, lines = master.instance.key, f"{master.read_only_variable} = ON in each"
     if not goal.is_managed:
-        lines += f", and the semi-sync settings of docs/servers.md in that of {key}"
+        lines += f", and the semi-sync settings of docs/start/servers.md in that of {key}"
     yield f"check cannot read option files: writes stay protected after a restart only with {lines}"
     if not (goal.is_managed or goal.reopens_master or master.boots_writable):
         yield (

@@ -1,4 +1,4 @@
-"""What each change of a setup plan costs. docs/servers.md has the measured figures."""
+"""What each change of a setup plan costs. docs/start/servers.md has the measured figures."""
 
 from __future__ import annotations
 

@@ -44,8 +44,8 @@ def follow_semi_sync_advice(cluster, master):
 def test_relocation_takeover_failover_and_rejoin_work_with_the_documented_grants(version):
     with self_healing_cluster(find_mysqld(version)) as cluster:
         old, new, other = cluster.servers
-        _, *grants = documented_statements("servers.md", "Create it on the master")
-        grants = documented_statements("servers.md", "On MySQL 5.7") if version == "5.7" else grants
+        _, *grants = documented_statements("start/servers.md", "Create it on the master")
+        grants = documented_statements("start/servers.md", "On MySQL 5.7") if version == "5.7" else grants
         old.execute("REVOKE ALL, GRANT OPTION FROM orchestray", *grants)
         cluster.synchronise()
         cluster.start_node(
@@ -186,7 +186,7 @@ def test_the_documented_migration_from_pseudo_gtid_to_gtid_works(version):
             DurabilityPolicy="unmanaged", DetectPseudoGTIDQuery="SELECT 1", InstancePollSeconds=1
         )
         cluster.until(lambda: "does not use Pseudo-GTID" in cluster.findings(master))
-        for statement in documented_statements("versions.md", "MySQL can switch"):
+        for statement in documented_statements("reference/versions.md", "MySQL can switch"):
             for server in cluster.servers:
                 server.execute(statement)
         for replica in replicas:

@@ -1,6 +1,6 @@
 """The coordinator: when a recovery begins, that a cluster has one at a time, and what is recorded.
 
-The rule numbers are those of docs/recovery.md.
+The rule numbers are those of docs/concepts/failover.md.
 """
 
 from __future__ import annotations

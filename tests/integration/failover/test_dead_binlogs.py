@@ -1,6 +1,6 @@
 """Recovering transactions that exist only in the binary logs of the dead master.
 
-Replication is asynchronous. The hook is the one in ``deploy/hooks``, used as docs/hooks.md describes.
+Replication is asynchronous. The hook in ``deploy/hooks`` is used as docs/reference/hooks.md describes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The rules of recovery (docs/recovery.md) on real MySQL servers, grouped by rule.
+"""The rules of recovery (docs/concepts/failover.md) on real MySQL servers, grouped by rule.
 
 Scenarios that are the same on MariaDB are in ``test_recovery_rules_common.py``, and those that need a store
 are in ``test_coordinator.py``.

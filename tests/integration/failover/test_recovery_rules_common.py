@@ -1,4 +1,4 @@
-"""The rules of recovery (docs/recovery.md) whose scenario is the same on MySQL and MariaDB.
+"""The rules of recovery (docs/concepts/failover.md) whose scenario is the same on MySQL and MariaDB.
 
 The other scenarios are in ``test_recovery_rules.py`` and ``test_recovery_rules_mariadb.py``.
 """

@@ -1,4 +1,4 @@
-"""The rules of recovery (docs/recovery.md) on real MariaDB servers, grouped by rule.
+"""The rules of recovery (docs/concepts/failover.md) on real MariaDB servers, grouped by rule.
 
 MariaDB discards the relay log at every CHANGE MASTER, and at any START while both threads are stopped. It has
 GTID states and positions instead of GTID sets, and it has no ``super_read_only``. Scenarios that are the same

@@ -1,4 +1,4 @@
-"""Inspect and apply a file of saved transactions with the commands in docs/rebuild.md."""
+"""Inspect and apply a file of saved transactions with the commands in docs/operate/rebuild.md."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-DOCS = ROOT / "docs" / "rebuild.md"
+DOCS = ROOT / "docs/operate/rebuild.md"
 
 
 def client_command(server_binary, name):

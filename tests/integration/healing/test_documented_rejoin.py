@@ -1,4 +1,4 @@
-"""The statements in docs/administration.md make an old master a replica of the new one."""
+"""The statements in docs/operate/backup.md make an old master a replica of the new one."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.nodes.live_node import live_node
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "docs" / "administration.md"
+PAGE = ROOT / "docs/operate/rebuild.md"
 
 
 def documented_statements(first_word: str, topology: MySQLTopology, source: MySQLServer) -> list[str]:

@@ -299,7 +299,7 @@ def test_the_advised_command_unblocks_a_replica_with_source_side_semi_sync(maria
 
 def test_the_recommended_setup_works_as_documented(server_binary):
     """All servers restart with the documented option file, and nothing else is configured."""
-    page = (ROOT / "docs" / "servers.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/start/servers.md").read_text(encoding="utf-8")
     with self_healing_cluster(server_binary) as cluster:
         section = "mariadbd" if cluster.is_mariadb else "mysqld"
         lines = re.search(rf"\[{section}\]\n((?: {{4}}.*\n)+)", page)[1]

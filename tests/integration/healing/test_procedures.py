@@ -1,4 +1,4 @@
-"""Runs each procedure in docs/procedures.md as it is written, on a cluster with a durability policy."""
+"""Runs each procedure in docs/operate/procedures.md as it is written, under a durability policy."""
 
 from __future__ import annotations
 

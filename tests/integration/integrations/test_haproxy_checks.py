@@ -1,4 +1,4 @@
-"""The health checks in docs/haproxy work with the clients and servers that users run."""
+"""The health checks in deploy/haproxy work with the clients and servers that users run."""
 
 from __future__ import annotations
 

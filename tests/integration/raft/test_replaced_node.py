@@ -1,4 +1,4 @@
-"""One of three real nodes is permanently lost, and is replaced as docs/raft.md describes.
+"""One of three real nodes is permanently lost, and is replaced as docs/deploy/raft.md describes.
 
 After each step a change is accepted, and masters that die in between are recovered.
 """

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/tutorial.md against a real sandbox, and checks the output that the page quotes.
+"""Runs the commands of docs/start/tutorial.md in a real sandbox, and checks the quoted output.
 
 The page has three kinds of code blocks: ``sh`` holds commands, ``text`` their output, and ``log`` the output
 of the node. Only the node's URL and the way to find the ``orchestray`` program are substituted.
@@ -48,7 +48,7 @@ class Tutorial:
     """The code blocks of the page, which must be consumed in order."""
 
     def __init__(self) -> None:
-        page = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
+        page = (ROOT / "docs/start/tutorial.md").read_text(encoding="utf-8")
         self.blocks: list[tuple[str, str]] = re.findall(r"(?ms)^```(\w*)\n(.*?)^```$", page)
 
     def take(self, kind: str) -> str:

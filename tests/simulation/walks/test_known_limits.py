@@ -1,4 +1,4 @@
-"""The walks that show the known limits in ``docs/promises.md``. Each is expected to violate one rule.
+"""The walks that show the known limits in ``docs/concepts/guarantees.md``. Each violates one rule.
 
 If a walk stops failing, read its log. If the limit is closed, move the walk to ``frozen_walks/regressions``
 and update the page. If only the timing has shifted, give the walk a ``timing`` with which it fails again.

@@ -38,7 +38,7 @@ EVS = (
     "evs.inactive_timeout=PT3S",
     "evs.install_timeout=PT3S",
 )
-"""The timeouts from docs/backend.md, with which a dead member is evicted before a lease expires."""
+"""The timeouts from docs/deploy/backend.md, with which a dead member is evicted before a lease expires."""
 
 
 class Galera(SynchronousCluster):

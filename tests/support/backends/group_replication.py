@@ -27,7 +27,7 @@ _OPTIONS: dict[str, str | None] = {
     "sync-binlog": "0",
     "loose-group-replication-start-on-boot": "OFF",
     "loose-group-replication-recovery-get-public-key": "ON",
-    "loose-group-replication-member-expel-timeout": "0",  # as docs/backend.md advises
+    "loose-group-replication-member-expel-timeout": "0",  # as docs/deploy/backend.md advises
 }
 _MULTI_PRIMARY: dict[str, str | None] = {
     "loose-group-replication-single-primary-mode": "OFF",
@@ -74,7 +74,7 @@ class GroupReplication(SynchronousCluster):
             "RESET BINARY LOGS AND GTIDS",
             f"CHANGE REPLICATION SOURCE TO SOURCE_USER = 'recovery', SOURCE_PASSWORD = '{self._password}' "
             "FOR CHANNEL 'group_replication_recovery'",
-            "SET PERSIST_ONLY super_read_only = ON",  # as docs/backend.md requires
+            "SET PERSIST_ONLY super_read_only = ON",  # as docs/deploy/backend.md requires
         )
 
     def _bootstrap(self, first: StandaloneServer) -> None:

@@ -1,4 +1,4 @@
-"""HAProxy in front of a synchronous cluster, with the configuration from docs/haproxy."""
+"""HAProxy in front of a synchronous cluster, with the configuration from deploy/haproxy."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 
 __all__ = ["CONFIGURATION", "HAProxy", "why_no_haproxy"]
 
-CONFIGURATION = Path(__file__).parents[3] / "docs" / "haproxy"
+CONFIGURATION = Path(__file__).parents[3] / "deploy" / "haproxy"
 _CLIENT = cache_directory() / "mysql"
 _SYSTEM = "/usr/sbin:/usr/local/sbin"
 CONNECT_SECONDS = 3

@@ -22,7 +22,7 @@ _START_SECONDS = 10
 def documented_section(listener: str) -> str:
     """Return the section ``listen <listener>`` from the documentation."""
     wanted, found = f"    listen {listener}", []
-    lines = (line for page in sorted(_DOCUMENTATION.glob("*.md")) for line in page.read_text().splitlines())
+    lines = (line for page in sorted(_DOCUMENTATION.rglob("*.md")) for line in page.read_text().splitlines())
     for line in lines:
         if line == wanted or (found and line.startswith("        ")):
             found.append(line.removeprefix("    "))

@@ -1,4 +1,4 @@
-"""Reads the procedures in ``docs/procedures.md``, so that tests run them exactly as they are written."""
+"""Reads the procedures in ``docs/operate/procedures.md``, so that tests run them as written."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 
 __all__ = ["PROCEDURES", "ManualAction", "lines_of"]
 
-_PAGE = Path(__file__).parents[3] / "docs" / "procedures.md"
+_PAGE = Path(__file__).parents[3] / "docs/operate/procedures.md"
 PROCEDURES = RESTORE, PROMOTE, RESEED, SPLIT = (
     "restore a cluster",
     "promote a replica",

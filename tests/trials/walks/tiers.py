@@ -1,4 +1,4 @@
-"""Derives a walk's tier in the fault model (docs/promises.md) from its events, never from its outcome."""
+"""Derives a walk's tier (docs/concepts/guarantees.md) from its events, never from its outcome."""
 
 from __future__ import annotations
 

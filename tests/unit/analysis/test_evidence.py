@@ -1,4 +1,4 @@
-"""When a finding is actionable: see "Evidence" in docs/recovery.md."""
+"""When a finding is actionable: see "Evidence" in docs/concepts/failover.md."""
 
 from __future__ import annotations
 

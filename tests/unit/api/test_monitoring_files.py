@@ -23,7 +23,7 @@ from tests.unit.api.memory_node import M, MemoryNode, fleet
 
 RULES = ROOT / "deploy" / "prometheus" / "orchestray.rules.yml"
 DASHBOARD = ROOT / "deploy" / "grafana" / "orchestray.json"
-PAGE = ROOT / "docs" / "monitoring.md"
+PAGE = ROOT / "docs/operate/monitoring.md"
 NAME = re.compile(r"\borchestra(?:y|tor)_[a-z_]+\b")
 SCRAPE_LABELS = {"job", "instance"}
 

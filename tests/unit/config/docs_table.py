@@ -1,4 +1,4 @@
-"""Generates the key tables in docs/configuration.md from the key definitions in the code.
+"""Generates the key tables in docs/reference/configuration.md from the key definitions in the code.
 
 Run ``python -m tests.unit.config.docs_table`` to regenerate them.
 """
@@ -13,7 +13,7 @@ from services.config import KEYS, Secret
 from services.config.keys import Key
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "docs" / "configuration.md"
+PAGE = ROOT / "docs/reference/configuration.md"
 BEGIN = "<!-- all keys: written by python -m tests.unit.config.docs_table -->"
 END = "<!-- end of all keys -->"
 

@@ -56,5 +56,5 @@ def test_a_privilege_error_says_which_privilege_to_grant() -> None:
     )
     message = str(StatementError(KEY, need, 1227))
     assert message.endswith(" (GRANT READ_ONLY ADMIN ON *.* TO the account of MySQLTopologyUser)")
-    assert "docs/servers.md" in str(StatementError(KEY, "Access denied", 1227))
+    assert "docs/start/servers.md" in str(StatementError(KEY, "Access denied", 1227))
     assert "CONNECTION_ADMIN" in str(StatementError(KEY, "You are not owner of thread 7", 1095))

@@ -1,4 +1,4 @@
-"""The recovery rules of docs/recovery.md, as far as the planner enforces them."""
+"""The recovery rules of docs/concepts/failover.md, as far as the planner enforces them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The recovery rules of docs/recovery.md, applied to MariaDB's GTID states and positions.
+"""The recovery rules of docs/concepts/failover.md, applied to MariaDB's GTID states and positions.
 
 The server IDs are 1 for ``m``, 2 for ``a``, 3 for ``b`` and 4 for ``c``. By default, every server is at
 0-1-5.
