@@ -2,12 +2,17 @@
 # Run one node: `docker run -v ./orchestray.conf.json:/etc/orchestray/orchestray.conf.json orchestray`
 # For three raft nodes, see compose.yaml.
 
-FROM python:3.12-slim AS build
+# The base must be Debian or Ubuntu, with Python 3.10 to 3.14 and venv
+ARG BASE_IMAGE=python:3.12-slim
+
+FROM $BASE_IMAGE AS build
 WORKDIR /src
-RUN python -m venv /opt/orchestray
-# Install the dependencies first, so that Docker caches this layer until pyproject.toml changes
+RUN python3 -m venv /opt/orchestray
+# Install the dependencies first, so that Docker caches this layer until they change
 COPY pyproject.toml ./
-RUN mkdir actors api orchestray services && touch README.md orchestray/orchestray.pth && /opt/orchestray/bin/pip install --no-cache-dir --quiet '.[zookeeper]' \
+COPY constraints.txt ./
+RUN mkdir actors api orchestray services && touch README.md orchestray/orchestray.pth \
+    && /opt/orchestray/bin/pip install --no-cache-dir --quiet -c constraints.txt '.[zookeeper]' \
     && /opt/orchestray/bin/pip uninstall --yes --quiet orchestray
 COPY actors actors
 COPY api api
@@ -15,10 +20,14 @@ COPY orchestray orchestray
 COPY services services
 RUN /opt/orchestray/bin/pip install --no-cache-dir --quiet --no-deps .
 
-FROM python:3.12-slim
-# bash, curl and jq are for hooks and Kubernetes operators' scripts, which also expect orchestrator at its usual path
-RUN apt-get update && apt-get install --yes --no-install-recommends bash curl jq tini && rm -rf /var/lib/apt/lists/*
+FROM $BASE_IMAGE
+# More packages for hooks: apply-missing-binlogs needs client programs as new as your servers, such as mariadb-client
+ARG PACKAGES=
+# These are for hooks and Kubernetes operators' scripts, which also expect orchestrator at its usual path
+RUN apt-get update && apt-get install --yes --no-install-recommends bash curl jq openssh-client tini $PACKAGES \
+    && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/orchestray /opt/orchestray
+COPY deploy/hooks/apply-missing-binlogs /opt/orchestray/
 RUN useradd --system --uid 990 --create-home --home-dir /var/lib/orchestray orchestray \
     && install -d -o orchestray -g orchestray /etc/orchestray \
     && install -d /usr/local/orchestrator && ln -s /opt/orchestray/bin/orchestrator /usr/local/orchestrator/

@@ -1,4 +1,4 @@
-# Runs orchestray on a Ray cluster with a head and workers, set up over ssh.
+# A demonstration: runs orchestray as root on a Ray cluster with a head and workers, set up over ssh.
 #
 #   ray get-auth-token --generate           once, on the machine that runs these commands
 #   $EDITOR cluster.yaml orchestray.conf.json
@@ -31,16 +31,12 @@ file_mounts:
   ~/orchestray-src: .
 rsync_exclude: [".git", ".venv", "build", "*.egg-info", "__pycache__", ".*_cache"]
 
-# Workers copy ~/orchestray-src from the head. The configuration is moved out of it, so that they get no password,
-# and the head's Ray version is added, so that they install the same one.
+# Workers copy ~/orchestray-src from the head. The configuration is moved out of it, so that they get no password.
 setup_commands:
   - &hide test ! -e ~/orchestray-src/orchestray.conf.json || mv ~/orchestray-src/orchestray.conf.json ~
-  - touch ~/orchestray-src/ray-version.txt
   - test -x ~/orchestray/bin/pip || python3 -m venv ~/orchestray
-  - ~/orchestray/bin/pip install --quiet --disable-pip-version-check -c ~/orchestray-src/ray-version.txt ~/orchestray-src
+  - ~/orchestray/bin/pip install --quiet --disable-pip-version-check -c ~/orchestray-src/constraints.txt ~/orchestray-src
   - grep -qs orchestray/bin ~/.bashrc || echo 'export PATH=~/orchestray/bin:$PATH' >>~/.bashrc
-head_setup_commands:
-  - ~/orchestray/bin/pip list --disable-pip-version-check --format=freeze | grep '^ray==' >~/orchestray-src/ray-version.txt
 
 # `ray stop` would stop every Ray on the host. The first command kills only this cluster's processes, found by
 # their open files. (Ray's agents hide their command line, and outlive a worker whose head is gone.)

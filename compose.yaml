@@ -1,7 +1,9 @@
 # Three raft nodes on one host, for evaluation. To survive the loss of a host, run each node on its own host.
 #
-#   ORCHESTRAY_RAFT_SECRET=… ORCHESTRAY_PASSWORD=… docker compose up --build
-#   orchestray -c raft-leader -U 'http://127.0.0.1:3001 http://127.0.0.1:3002 http://127.0.0.1:3003'
+#   export ORCHESTRAY_RAFT_SECRET=… ORCHESTRAY_PASSWORD=… ORCHESTRAY_API_PASSWORD=…
+#   docker compose up --build
+#
+# docs/deploy/containers.md shows how to register servers.
 
 x-node: &node
   image: orchestray
@@ -13,6 +15,7 @@ x-node: &node
   environment:
     ORCHESTRAY_RAFT_SECRET: ${ORCHESTRAY_RAFT_SECRET:?at least 16 characters, the same for all}
     ORCHESTRAY_PASSWORD: ${ORCHESTRAY_PASSWORD:?of MySQLTopologyUser}
+    ORCHESTRAY_API_PASSWORD: ${ORCHESTRAY_API_PASSWORD:?of the user dba in the API and on the web page}
   networks: [orchestray]
 
 services:

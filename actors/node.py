@@ -33,7 +33,7 @@ from actors.tasks import StartFailure
 from services.config import Settings, load
 from services.host.processor_time import LoadAwareDeadline
 from services.model.request_errors import NodeError, UnavailableError
-from services.node.startup_checks import refuse_unsupported
+from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 
 __all__ = ["ActorState", "NodeNotReadyError", "connect", "down", "reload", "status", "up"]
 
@@ -79,6 +79,7 @@ async def up(
     files = tuple(Path(file) for file in config_files)
     settings = load(files, strict=strict).settings
     refuse_unsupported(settings)
+    refuse_changed_driver()
     imported: tuple[str, ...] = ()
     deadline = LoadAwareDeadline(ready_seconds)
     missing = set(_SINGLETONS) - set(await _retry(list_actor_names, deadline))

@@ -16,7 +16,7 @@ import ray
 from actors.handles import call_ray
 from actors.probe_room import ProbeCapacity
 from actors.processes.launch import RAYLET_VARIABLE
-from actors.ray_versions import has_known_internals
+from services.host.limits import memory_limit_bytes, processor_limit
 from services.host.signals import signal_if
 
 __all__ = [
@@ -82,17 +82,8 @@ def kill_abandoned_raylet(listed: Iterable[Listed]) -> bool:
 
 
 def host_probe_capacity() -> ProbeCapacity:
-    """Return the probe capacity of this host or container, based on the limits that Ray detects."""
-    if has_known_internals():
-        from ray._common.utils import get_system_memory
-        from ray._private.utils import get_num_cpus
-
-        processors = get_num_cpus(override_docker_cpu_warning=True, truncate=False)
-        memory = get_system_memory()
-    else:
-        processors = len(os.sched_getaffinity(0))
-        memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    return ProbeCapacity.of_host(processors, memory / 2**20)
+    """Return the probe capacity of this host or container."""
+    return ProbeCapacity.of_host(processor_limit(), memory_limit_bytes() / 2**20)
 
 
 def least_loaded_node(nodes: Sequence[RayNode], placed: Mapping[str, str]) -> RayNode | None:

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from pathlib import Path
 from typing import Any
 
 from actors.processes import dashboard, launch
 from actors.processes.launch import WORKER_VARIABLE
-from actors.ray_versions import has_known_internals
+from actors.ray_versions import CHANGED, has_known_internals, replace_private, untested_ray_warning
 
 __all__ = ["guard", "lighten"]
 
@@ -28,10 +29,15 @@ def lighten(parameters: Any, head: bool) -> None:
     no option to omit it. The dashboard and its dozen processes run at a lower priority.
     """
     guard(parameters, head)
-    if has_known_internals():
+    if not has_known_internals():
+        print(f"orchestray: {untested_ray_warning()}", file=sys.stderr, flush=True)
+        return
+    try:
         _fork_workers(parameters)
         if head:
             _trim_head_processes(parameters)
+    except (ImportError, AttributeError, OSError) as error:
+        print(f"orchestray: {CHANGED} ({error}), so the start is slower", file=sys.stderr, flush=True)
 
 
 def guard(parameters: Any, head: bool) -> None:
@@ -48,7 +54,7 @@ def guard(parameters: Any, head: bool) -> None:
 def _trim_head_processes(parameters: Any) -> None:
     from ray._private import services
 
-    parameters.ray_client_server_port = None
+    replace_private(parameters, "ray_client_server_port", None)
     start = services.start_api_server
 
     def start_at_low_priority(*arguments: Any, **named: Any) -> Any:
@@ -69,7 +75,9 @@ def _prevent_outside_contact(parameters: Any) -> None:
     parameters.resources = {"TPU": 0, **(parameters.resources or {})}
     # `ray start` and an agent would look up the route to a public DNS server to name the host in messages.
     if parameters.node_ip_address:
-        services.node_ip_address_from_perspective = lambda _=None: parameters.node_ip_address
+        replace_private(
+            services, "node_ip_address_from_perspective", lambda _=None: parameters.node_ip_address
+        )
     local_agent = f"{_AGENT_OPTION}/usr/bin/env {ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR}=0 "
     start = services.start_ray_process
 
@@ -81,6 +89,8 @@ def _prevent_outside_contact(parameters: Any) -> None:
                 words = [*words[:script], dashboard.__file__, *words[script:]]
             except ValueError as error:
                 dashboard.warn_unguarded(error)
+        if process_type == ray_constants.PROCESS_TYPE_RAYLET and _AGENT_OPTION not in " ".join(words):
+            dashboard.warn_unguarded(LookupError(f"the raylet has no option {_AGENT_OPTION}"))
         words = [word.replace(_AGENT_OPTION, local_agent) for word in words]
         return start(words, process_type, *arguments, **named)
 
@@ -92,6 +102,6 @@ def _fork_workers(parameters: Any) -> None:
     import ray
 
     default_worker = Path(ray.__file__).parent / "_private" / "workers" / "default_worker.py"
-    if default_worker.exists():
-        os.environ[WORKER_VARIABLE] = str(default_worker)  # the raylet and its children inherit it
-        parameters.worker_path = str(Path(launch.__file__))
+    default_worker.stat()
+    replace_private(parameters, "worker_path", str(Path(launch.__file__)))
+    os.environ[WORKER_VARIABLE] = str(default_worker)  # the raylet and its children inherit it

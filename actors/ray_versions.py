@@ -4,10 +4,26 @@ from __future__ import annotations
 
 from importlib.metadata import version
 
-__all__ = ["has_known_internals"]
+__all__ = ["CHANGED", "has_known_internals", "replace_private", "untested_ray_warning"]
 
+CHANGED = "a private interface of Ray has changed"
 _KNOWN = ("2.60.", "2.61.")
 
 
 def has_known_internals() -> bool:
     return version("ray").startswith(_KNOWN)
+
+
+def untested_ray_warning() -> str:
+    if has_known_internals():
+        return ""
+    return (
+        f"Ray {version('ray')} is not supported by the fast start, so the node starts slower and needs three "
+        "times the memory: install orchestray with `pip install -c constraints.txt`"
+    )
+
+
+def replace_private(owner: object, name: str, replacement: object) -> None:
+    """Replace a private attribute of Ray. Raises AttributeError if it is gone, as assignment would not."""
+    getattr(owner, name)
+    setattr(owner, name, replacement)

@@ -31,7 +31,9 @@ def _main() -> None:
     sys.path[0] = str(Path(sys.argv[0]).parent)  # as if Ray's file had been run directly
     try:
         from ray.dashboard.modules.usage_stats.usage_stats_head import UsageStatsHead
-    except ImportError as error:
+
+        vars(UsageStatsHead)["run"]  # an assignment would hide that the method is gone
+    except (ImportError, KeyError) as error:
         warn_unguarded(error)
     else:
         UsageStatsHead.run = _report_nothing

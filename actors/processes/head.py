@@ -23,6 +23,7 @@ from typing import Any
 
 from actors.processes import unused_agent, wait
 from actors.processes.launch import SOCKET_VARIABLE
+from actors.ray_versions import replace_private
 
 __all__ = ["Options", "command", "plain_command"]
 
@@ -134,7 +135,7 @@ def _disable_dashboard() -> None:
         return start(list(map(_stub_agent_option, words)), *arguments, **named)
 
     services.start_ray_process = start_without_agents
-    services.start_api_server = lambda *_, **__: ("", None)
+    replace_private(services, "start_api_server", lambda *_, **__: ("", None))
 
 
 def _stub_agent_option(word: str) -> str:

@@ -24,7 +24,7 @@ from services.mysql.catalog import read_catalog
 from services.mysql.errors import MySQLError
 from services.node.health_warnings import access_warnings
 from services.node.setup_survey import SetupPlan, read_setup_plan
-from services.node.startup_checks import refuse_unsupported
+from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 from services.node.survey import survey
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.planning.setup.model import Action, SetupStep
@@ -69,6 +69,7 @@ def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, 
         loaded = load([Path(file) for file in files] if files else None)
         settings, warnings = loaded.settings, list(loaded.warnings)
         refuse_unsupported(settings)
+        refuse_changed_driver()
         seeds = [
             InstanceKey.parse(seed, settings.DefaultInstancePort)
             for seed in (*settings.DiscoverySeeds, *servers)
@@ -78,11 +79,22 @@ def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, 
     else:
         inventory = asyncio.run(survey(replace(settings, ObserveOnly=True), seeds))
         warnings += access_warnings(inventory, settings, time.monotonic())
+        warnings += _unverified_names(settings)
         clusters = list(_cluster_reports(inventory, settings))
         if not clusters:
             errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
     problems = len(errors) + sum(len(cluster["Problems"]) for cluster in clusters)
     return {"CountProblems": problems, "Errors": errors, "Warnings": warnings, "Clusters": clusters}
+
+
+def _unverified_names(settings: Settings) -> Iterator[str]:
+    for prefix in ("MySQLTopologySSL", *(() if settings.uses_sqlite else ("MySQLOrchestratorSSL",))):
+        is_settled = getattr(settings, f"{prefix}SkipVerify") or getattr(settings, f"{prefix}VerifyHostname")
+        if getattr(settings, f"{prefix}CAFile") and not is_settled:
+            yield (
+                f"{prefix}VerifyHostname: is false, so a certificate that the CA issued for another "
+                "host name is accepted; set it to true if the certificates name their hosts"
+            )
 
 
 def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[str, Any]]:
@@ -123,6 +135,7 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
             "Notes": [
                 *readiness_notes(outlook, topology),
                 *plan.notes,
+                *_missing_key_notes(cluster, master, settings),
                 *asyncio.run(_rebuild_notes(cluster, master, settings)),
             ],
         }
@@ -151,6 +164,24 @@ def _step_to_wire(step: SetupStep) -> dict[str, Any]:
         "Expected": step.expected,
         "Cost": step.cost,
     }
+
+
+def _missing_key_notes(cluster: Cluster, master: Instance | None, settings: Settings) -> Iterator[str]:
+    """Yield the keys without which ``RejoinPolicy`` cannot bring a server back."""
+    effective = settings_for(settings, cluster.name, cluster.alias)
+    if master is None or effective.RejoinPolicy not in ("auto", "rebuild"):
+        return
+    if master.is_mariadb and not effective.ReplicationCredentialsQuery:
+        yield (
+            "Rejoins will be refused, because MariaDB does not reveal the replication password: set "
+            "ReplicationCredentialsQuery (docs/start/servers.md)"
+        )
+    lacks_clone = master.is_mariadb or master.version.startswith("5.")
+    if effective.RejoinPolicy == "rebuild" and lacks_clone and not effective.RebuildProcesses:
+        yield (
+            "Rebuilds will be refused, because this version has no CLONE: set RebuildProcesses "
+            "(docs/operate/rebuild.md)"
+        )
 
 
 async def _rebuild_notes(cluster: Cluster, master: Instance | None, settings: Settings) -> list[str]:

@@ -26,6 +26,7 @@ usage: orchestray raft status [--json]      list the members; exit status 1 unle
 All but recover connect to any running node (ORCHESTRATOR_API or -U), with the options of `orchestray -c`."""
 _ARGUMENT_COUNTS = {"status": 0, "add": 1, "remove": 1, "replace": 2}
 _JOIN_SECONDS = 60.0
+_QUIET_SECONDS = 10.0
 _POLL_SECONDS = 0.1
 
 
@@ -98,14 +99,17 @@ def _print_status(api: Api, *, as_json: bool) -> int:
 
 def _add(api: Api, hosts: Sequence[str]) -> None:
     member = _get(api, f"raft-add-peer/{hosts[0]}", changes=True)
-    deadline = time.monotonic() + _JOIN_SECONDS
+    deadline, said = time.monotonic() + _JOIN_SECONDS, ""
     while True:
         status = _find_member(api, member)
         if status is not None and not status["Problem"]:
             print(f"{member} is now a voting member")
             return
+        why = status["Problem"] if status else "unknown"
+        if why != said and time.monotonic() > deadline - _JOIN_SECONDS + _QUIET_SECONDS:
+            print(f"waiting for {member}: {why}; its own /api/health may say more", file=sys.stderr)
+            said = why
         if time.monotonic() > deadline:
-            why = status["Problem"] if status else "unknown"
             raise ClientError(
                 f"{member} was added, but cannot vote yet ({why}): fix the cause, "
                 f"or run `orchestray raft remove {member}`"

@@ -21,7 +21,7 @@ from typing import IO
 
 from actors.processes import head
 from actors.processes.dashboard import UNGUARDED
-from actors.ray_versions import has_known_internals
+from actors.ray_versions import CHANGED, has_known_internals
 from api.cli.node_command import PACKAGE_ROOT, Command, ForkedCommand, SubprocessCommand
 from services.host.dying_child import with_parent_death_signal
 from services.host.ports import LOOPBACK, free_port
@@ -49,6 +49,8 @@ _RAY_SETTINGS = {
     "RAY_health_check_timeout_ms": "2000",
     "RAY_health_check_failure_threshold": "5",
     "RAY_USAGE_STATS_ENABLED": "0",
+    "RAY_ROTATION_MAX_BYTES": "10000000",  # by default, each log can take 3 GB of /tmp
+    "RAY_ROTATION_BACKUP_COUNT": "1",
     "RAY_START_HOOK": "actors.ray_start.guard",  # for a plain `ray start`
     # By default, Ray checks every 100 ms for objects to free and for overdue transfers from other hosts.
     "RAY_raylet_check_gc_period_milliseconds": "10000",
@@ -102,7 +104,7 @@ class RayHead:
             *self._directory.glob("*/session_latest/logs/dashboard.err"),
         )
         lines = (line for log in logs for line in log.read_text(errors="replace").splitlines())
-        return {line.removeprefix("orchestray: ") for line in lines if UNGUARDED in line}
+        return {line.removeprefix("orchestray: ") for line in lines if UNGUARDED in line or CHANGED in line}
 
     def start(self, stop: threading.Event) -> None:
         """Start the head and wait until it listens or ``stop`` is set. Raises HeadFailedError or OSError."""

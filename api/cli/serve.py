@@ -20,6 +20,7 @@ from shlex import quote
 from types import FrameType
 from typing import Any
 
+from actors.ray_versions import untested_ray_warning
 from api.cli.demo import DemoSummary
 from api.cli.descendants import adopt_orphans, kill_descendants
 from api.cli.health import record_config_sources
@@ -28,7 +29,8 @@ from api.cli.own_node import LocalNodeClient
 from api.cli.preflight import PreflightError, check_host_ready, check_settings, node_lock
 from api.cli.ray_head import HeadFailedError, RayHead
 from api.cli.sandbox_options import add_sandbox_options, passed_sandbox_options, sandbox_image, sandbox_spec
-from api.cli.work_directory import work_directory
+from api.cli.service_manager import ServiceManager
+from api.cli.work_directory import keep_logs_in, work_directory
 from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for_demo
 from services.host.ports import NoFreePortError
 from services.host.processor_time import LoadAwareDeadline
@@ -50,13 +52,14 @@ def run(argv: Sequence[str]) -> int:
         arguments = _parse(argv)
     except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
+    manager = ServiceManager()
     try:
-        return _Supervisor(arguments).run()
+        return _Supervisor(arguments, manager).run()
     except _StoppedError:
         return 0
     except (ConfigurationError, PreflightError, HeadFailedError, NoFreePortError, SandboxError) as error:
         print(f"orchestray: {error}", file=sys.stderr)
-        return 1
+        return manager.bad_configuration_status if isinstance(error, ConfigurationError) else 1
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -96,7 +99,8 @@ class _StoppedError(BaseException):
 
 
 class _Supervisor:
-    def __init__(self, arguments: argparse.Namespace) -> None:
+    def __init__(self, arguments: argparse.Namespace, manager: ServiceManager) -> None:
+        self._manager = manager
         self._arguments = arguments
         self._stop = threading.Event()
         self._hangup = threading.Event()
@@ -143,12 +147,15 @@ class _Supervisor:
         with node_lock(directory):
             check_host_ready(settings, self._stop)
             record_config_sources(loaded.sources)
+            keep_logs_in(directory, work)
             url = settings.own_url
             self._output.say(f"starting on {url}, state in {directory.absolute().parent}")
             self._head = RayHead(
                 work / "r", dashboard=self._arguments.dashboard, token_file=directory / "ray-token"
             )
             self._head.start(self._stop)
+            if warning := untested_ray_warning():
+                self._output.say(warning)
             if why := self._head.fast_start_error:
                 self._output.say(f"the fast start of Ray failed ({why}): using a plain `ray start`")
             if not self._stop.is_set():
@@ -158,11 +165,20 @@ class _Supervisor:
             for warning in self._head.guard_warnings():
                 self._output.say(warning)
             self._output.say(f"serving {url}  (Ctrl-C stops everything)")
+            self._notify_ready()
             if self._head.dashboard_url:
                 dashboard, token = self._head.dashboard_url, self._head.token_file
                 hint = f"to print it: cat {quote(str(token))}"
                 self._output.say(f"Ray dashboard {dashboard}, token in {token} ({hint})")
             return self._watch(self._head, settings)
+
+    def _notify_ready(self) -> None:
+        """Report the start to systemd. ``orchestray up`` has returned, so the gateway is listening."""
+        try:
+            if self._manager.is_waiting:
+                self._manager.notify_ready()
+        except OSError as error:
+            self._output.say(f"systemd could not be told that the node is ready: {error}")
 
     def _start_actors(self, head: RayHead, loaded: LoadedConfiguration) -> None:
         strict = ["--strict-config"] if self._arguments.strict_config else []

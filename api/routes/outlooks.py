@@ -23,7 +23,7 @@ from services.recovery.failover.outlook import build_outlook, simulate_master_fa
 from services.recovery.failover.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter
 from services.views.cluster_records import view_record
-from services.views.overview import read_recovery_blockers
+from services.views.overview import owners_of_detached, read_recovery_blockers
 from services.views.recoveries import load_aftermath
 from services.views.rehearsal import with_failed_servers
 from services.views.timeline import build_timeline
@@ -38,8 +38,11 @@ async def clusters(call: ToCall) -> Response:
     """List all clusters, each with the predicted outcome if its master died now."""
     holding = await read_recovery_blockers(call.node)
     cases = await call.api.outlooks.predict_all(call.topology, call.settings)
-    outlooks = [cluster_outlook_to_wire(build_outlook(case, call.settings, holding)) for case in cases]
-    return json_reply(outlooks)
+    detached = owners_of_detached(call.topology)  # such as old masters, which are not clusters to a DBA
+    outlooks = (
+        build_outlook(case, call.settings, holding) for case in cases if case.cluster.name not in detached
+    )
+    return json_reply(list(map(cluster_outlook_to_wire, outlooks)))
 
 
 @route(

@@ -2,7 +2,8 @@
 #
 # First create the secret, with your own values:
 #   kubectl create secret generic orchestray -n NAMESPACE \
-#     --from-literal=raft-secret="$(openssl rand -hex 24)" --from-literal=password=PASSWORD_ON_THE_MYSQL_SERVERS
+#     --from-literal=raft-secret="$(openssl rand -hex 24)" --from-literal=password=PASSWORD_ON_THE_MYSQL_SERVERS \
+#     --from-literal=api-password=PASSWORD_OF_THE_USER_DBA
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -14,7 +15,9 @@ data:
       "BackendDB": "sqlite",
       "SQLite3DataFile": "/var/lib/orchestray/orchestray.db",
       "ListenAddress": "0.0.0.0:3000",
-      "AuthenticationMethod": "",
+      "AuthenticationMethod": "basic",
+      "HTTPAuthUser": "dba",
+      "HTTPAuthPassword": "${ORCHESTRAY_API_PASSWORD}",
       "RaftEnabled": true,
       "RaftDataDir": "/var/lib/orchestray/raft",
       "RaftBind": "0.0.0.0",
@@ -47,9 +50,24 @@ metadata:
   name: orchestray
   labels: { app.kubernetes.io/name: orchestray }
 spec:
+  publishNotReadyAddresses: true # without a majority no pod is ready, but all still serve reads and the page
   selector: { app.kubernetes.io/name: orchestray }
   ports:
     - { name: http, port: 3000 }
+---
+# Only the members may connect to the raft port. Add `from` to the first rule to restrict the API too.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: orchestray
+  labels: { app.kubernetes.io/name: orchestray }
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: orchestray }
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{ port: 3000 }]
+    - from: [{ podSelector: { matchLabels: { app.kubernetes.io/name: orchestray } } }]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -58,6 +76,7 @@ metadata:
   labels: { app.kubernetes.io/name: orchestray }
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app.kubernetes.io/name: orchestray }
 ---
@@ -78,27 +97,34 @@ spec:
       labels: { app.kubernetes.io/name: orchestray }
     spec:
       terminationGracePeriodSeconds: 30
-      securityContext:
+      automountServiceAccountToken: false
+      securityContext: # on OpenShift, remove the three ids
         runAsNonRoot: true
         runAsUser: 990
         runAsGroup: 990
         fsGroup: 990
         seccompProfile: { type: RuntimeDefault }
       affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector: { matchLabels: { app.kubernetes.io/name: orchestray } }
+        podAntiAffinity: # needs three hosts; remove it to try the manifest on one
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: { matchLabels: { app.kubernetes.io/name: orchestray } }
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector: { matchLabels: { app.kubernetes.io/name: orchestray } }
       containers:
         - name: orchestray
-          image: orchestray:latest
+          image: orchestray:0.3.0 # add your registry, or load the image on each host
+          imagePullPolicy: IfNotPresent
           env:
             - name: ORCHESTRAY_RAFT_SECRET
               valueFrom: { secretKeyRef: { name: orchestray, key: raft-secret } }
             - name: ORCHESTRAY_PASSWORD
               valueFrom: { secretKeyRef: { name: orchestray, key: password } }
+            - name: ORCHESTRAY_API_PASSWORD
+              valueFrom: { secretKeyRef: { name: orchestray, key: api-password } }
           ports:
             - { name: http, containerPort: 3000 }
             - { name: raft, containerPort: 10008 }
@@ -132,7 +158,7 @@ spec:
             - { name: shm, mountPath: /dev/shm }
       volumes:
         - { name: configuration, configMap: { name: orchestray } }
-        - { name: tmp, emptyDir: {} }
+        - { name: tmp, emptyDir: { sizeLimit: 2Gi } }
         - { name: shm, emptyDir: { medium: Memory, sizeLimit: 256Mi } }
   volumeClaimTemplates:
     - metadata:

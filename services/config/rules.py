@@ -212,8 +212,20 @@ def settings_warnings(s: Settings, given: Collection[str]) -> Iterator[tuple[str
     if s.AuthenticationMethod == "basic" and not s.HTTPAuthUser:
         yield "AuthenticationMethod", 'is "basic", but HTTPAuthUser is empty; set a user name'
     yield from unsupported_key_warnings(s)
+    yield from _name_check_warnings(s)
     yield from _hook_warnings(s)
     yield from raft_warnings(s)
+
+
+def _name_check_warnings(s: Settings) -> Iterator[tuple[str, str]]:
+    uses_tls = {
+        "MySQLTopology": s.MySQLTopologyUseMutualTLS or s.MySQLTopologyUseMixedTLS,
+        "MySQLOrchestrator": s.MySQLOrchestratorUseMutualTLS,
+    }
+    for prefix, is_used in uses_tls.items():
+        key, skips = f"{prefix}SSLVerifyHostname", f"{prefix}SSLSkipVerify"
+        if getattr(s, key) and (getattr(s, skips) or not is_used):
+            yield key, f"has no effect; set {prefix}UseMutualTLS to true, and {skips} to false"
 
 
 def _backend_warnings(s: Settings) -> Iterator[tuple[str, str]]:
@@ -225,7 +237,9 @@ def _backend_warnings(s: Settings) -> Iterator[tuple[str, str]]:
             "has no effect while MySQLOrchestratorUseMutualTLS is false; set that key to true",
         )
     if s.MySQLOrchestratorUseMutualTLS and not (
-        s.MySQLOrchestratorSSLCAFile or s.MySQLOrchestratorSSLSkipVerify
+        s.MySQLOrchestratorSSLCAFile
+        or s.MySQLOrchestratorSSLSkipVerify
+        or s.MySQLOrchestratorSSLVerifyHostname
     ):
         yield (
             "MySQLOrchestratorUseMutualTLS",

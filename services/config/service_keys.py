@@ -232,6 +232,9 @@ class ServiceKeys:
     MySQLOrchestratorSSLSkipVerify: bool = key(
         FLAG, False, "do not verify the backend's certificate", restart=True
     )
+    MySQLOrchestratorSSLVerifyHostname: bool = key(
+        FLAG, False, "also verify that the backend's certificate names the host", restart=True, own=True
+    )
     MySQLOrchestratorMaxPoolConnections: int = key(
         SIGNED_POSITIVE,
         128,

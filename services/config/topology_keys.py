@@ -88,6 +88,9 @@ class TopologyKeys(ServiceKeys):
     MySQLTopologySSLCertFile: str = key(PATH, "", "client certificate")
     MySQLTopologySSLCAFile: str = key(PATH, "", "CA that signed the servers' certificates")
     MySQLTopologySSLSkipVerify: bool = key(FLAG, False, "do not verify the servers' certificates")
+    MySQLTopologySSLVerifyHostname: bool = key(
+        FLAG, False, "also verify that a server's certificate names the host", own=True
+    )
     MySQLTopologyMaxAllowedPacket: int = key(
         _PACKET, -1, "maximum packet size", never="responses are limited by their timeout"
     )

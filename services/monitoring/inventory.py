@@ -42,8 +42,6 @@ __all__ = ["Inventory"]
 
 _IGNORED_SECONDS = 60.0
 """The delay before a server with an ignored replication user can be rediscovered and polled again."""
-_BINLOG_READER_SECONDS = 300.0
-"""The delay before rediscovering a binlog reader, which is listed as a replica but is not a server."""
 _ORIGINS_SECONDS = 10.0
 _FORGOTTEN_POLLS = 3  # poll intervals before a forgotten server can be rediscovered
 
@@ -275,6 +273,7 @@ class Inventory(NamedInstances):
         """Let forgotten servers be rediscovered after the delay: request full reports of their neighbors."""
         expired = {key for key, end in self._forgotten.items() if end <= now}
         if expired:
+            self._listed.end_pauses(expired)
             self._forgotten = {key: end for key, end in self._forgotten.items() if key not in expired}
             self._reports.forget(
                 instance.key
@@ -328,7 +327,7 @@ class Inventory(NamedInstances):
     def _drop_readers(self, keys: Iterable[InstanceKey], now: float) -> None:
         for key in keys:
             self._remove(key)
-            self._forgotten[key] = now + _BINLOG_READER_SECONDS
+            self._forgotten[key] = now + self._listed.next_pause(key)
 
     def observe_on_request(self, observations: Collection[Observation], *, now: float, utc: str) -> Changes:
         """Merge on-demand polls. Unlike `observe`, this does not enable analysis for the servers."""

@@ -12,11 +12,26 @@ from services.monitoring.known_instances import KnownInstances
 
 __all__ = ["ListedReplicas"]
 
+_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 10.0, 300.0
+
 
 class ListedReplicas:
     def __init__(self, known: KnownInstances, names: NameTable) -> None:
         self._known, self._names = known, names
         self._waiting: set[InstanceKey] = set()
+        self._pauses: dict[InstanceKey, float] = {}
+
+    def next_pause(self, key: InstanceKey) -> float:
+        """Return when to try a supposed reader again. It is soon at first: it may be a restarting replica."""
+        pause = min(2 * self._pauses.get(key, _FIRST_PAUSE_SECONDS / 2), _LONGEST_PAUSE_SECONDS)
+        self._pauses[key] = pause
+        return pause
+
+    def end_pauses(self, keys: Iterable[InstanceKey]) -> None:
+        """Reset the pause of the addresses that no source lists any more."""
+        for key in keys:
+            if not self._known.topology.listing(key):
+                self._pauses.pop(key, None)
 
     def guessed(self, source: Instance) -> set[InstanceKey]:
         """Return the listed addresses that come from the process list, and not from a ``report_host``."""

@@ -17,6 +17,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, ClassVar, TypeVar
 
@@ -91,6 +92,7 @@ class Connection:
             last = last_address(key)
             if error.outcome is not CheckOutcome.UNRESOLVED or last is None:
                 raise
+        login = replace(login, certificate_name=key.hostname)
         try:
             connection = await cls._open_at(key, InstanceKey(last.address, key.port), login, timeout, greeted)
             await connection._verify_identity(last, timeout)
@@ -165,10 +167,12 @@ class Connection:
                 files = ", ".join(filter(None, login.tls.paths))
                 text = f"the TLS files cannot be used ({files}: {unusable}); without TLS: {error.text}"
                 raise ConnectError(key, error.outcome, text, error.errno) from None
-            except ConnectError:
-                if error.errno == _ACCESS_DENIED:  # the server did respond, so report the first error
-                    raise error from None
-                raise
+            except ConnectError as with_tls:
+                if error.errno != _ACCESS_DENIED:
+                    raise
+                # The server did respond, so report the first error.
+                more = f"; with TLS: {with_tls.text}" if "certificate verify failed" in with_tls.text else ""
+                raise ConnectError(key, error.outcome, error.text + more, error.errno) from None
         if round_trips.allowance(1, key.hostname):
             _requires_tls.add(key)
         return connection
@@ -194,7 +198,7 @@ class Connection:
             options: dict[str, Any] = {"ssl": tls_context(tls)} if tls else {"ssl_disabled": True}
             driver = SessionDriver(
                 setup=cls.session_setup,
-                host=key.hostname,
+                host=login.certificate_name or key.hostname,
                 port=key.port,
                 user=login.user,
                 password=login.password,

@@ -23,6 +23,7 @@ class TlsFiles:
     certificate: str = ""
     private_key: str = ""
     verify: bool = True
+    verifies_name: bool = False
 
     @property
     def paths(self) -> tuple[str, str, str]:
@@ -54,6 +55,8 @@ class Login:
     by_host: tuple[HostAccount, ...] = ()
     external_sources: tuple[str, ...] = ()
     """Host filters for the servers that this login never changes."""
+    certificate_name: str = ""
+    """The name that the server's certificate must have, if the server is reached at another address."""
 
     def with_account(self, user: str, password: str) -> Login:
         """Return a login that uses only this account, on every server."""
@@ -93,8 +96,9 @@ def _new_context(files: TlsFiles) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=local_path(files.ca) or None)
     # An auto-generated server certificate contains no host name and fails strict verification.
     context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", ssl.VerifyFlags(0))
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_REQUIRED if files.verify and files.ca else ssl.CERT_NONE
+    context.check_hostname = files.verify and files.verifies_name
+    is_verified = context.check_hostname or (files.verify and files.ca)
+    context.verify_mode = ssl.CERT_REQUIRED if is_verified else ssl.CERT_NONE
     if files.certificate:
         context.load_cert_chain(local_path(files.certificate), local_path(files.private_key) or None)
     return context

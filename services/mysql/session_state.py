@@ -6,12 +6,20 @@ comments hide a variable from the servers that lack it: MariaDB skips those of M
 
 from __future__ import annotations
 
+import inspect
 from typing import Any
 
 import pymysql
 from pymysql.constants import CLIENT, SERVER_STATUS
 
-__all__ = ["CHARSET_ONLY", "OWN_SQL_MODE", "OWN_STATEMENTS", "USER_QUERIES", "SessionDriver"]
+__all__ = [
+    "CHARSET_ONLY",
+    "OWN_SQL_MODE",
+    "OWN_STATEMENTS",
+    "USER_QUERIES",
+    "SessionDriver",
+    "changed_driver_interfaces",
+]
 
 CHARSET_ONLY = "SET NAMES utf8mb4"
 """The setup for a peer that speaks the protocol but is not a database server."""
@@ -55,3 +63,13 @@ class SessionDriver(pymysql.connections.Connection):
                 pass
             if self.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:  # type: ignore[attr-defined]
                 cursor.execute("COMMIT")  # init_connect has begun a transaction
+
+
+def changed_driver_interfaces() -> list[str]:
+    """Return the private parts of PyMySQL that orchestray relies on, and that this version lacks."""
+    driver = pymysql.connections.Connection(defer_connect=True, ssl_disabled=True, user="unused")
+    used = ("_sock", "_read_timeout", "_force_close", "_execute_command", "_read_packet")
+    changed = [name for name in used if not hasattr(driver, name)]
+    if "set_character_set" not in inspect.unwrap(type(driver).connect).__code__.co_names:
+        changed.append("the call of set_character_set in connect")
+    return changed

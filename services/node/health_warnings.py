@@ -67,7 +67,8 @@ def _warn_unrestricted_proxy(_inventory: Inventory, settings: Settings, _now: fl
 
 def access_warnings(inventory: Inventory, settings: Settings, _now: float) -> Iterator[str]:
     """Warn about settings that act differently than in orchestrator. ``orchestray check`` shows these too."""
-    if not settings.MySQLTopologySSLCAFile and not settings.MySQLTopologySSLSkipVerify:
+    is_verified = settings.MySQLTopologySSLCAFile or settings.MySQLTopologySSLVerifyHostname
+    if not is_verified and not settings.MySQLTopologySSLSkipVerify:
         is_used = any(server.is_polled_over_tls for server in inventory.instances.values())
         if is_used or settings.MySQLTopologyUseMutualTLS:
             yield (

@@ -10,7 +10,7 @@ from urllib.parse import quote
 from services.config import ConfigurationError, Settings
 from services.config.rules import check_multi_auth_user
 
-__all__ = ["refuse_moved_member", "refuse_unsupported", "refuse_unusable_raft_files"]
+__all__ = ["refuse_changed_driver", "refuse_moved_member", "refuse_unsupported", "refuse_unusable_raft_files"]
 
 
 def refuse_unsupported(settings: Settings) -> None:
@@ -49,6 +49,18 @@ def refuse_unsupported(settings: Settings) -> None:
         problems.append(without_user)
     if problems:
         raise ConfigurationError(problems)
+
+
+def refuse_changed_driver() -> None:
+    """Raise ConfigurationError if connections would fail or misbehave with the installed PyMySQL."""
+    from services.mysql.session_state import changed_driver_interfaces
+
+    if changed := changed_driver_interfaces():
+        problem = (
+            f"the installed PyMySQL lacks private interfaces that orchestray needs ({', '.join(changed)}): "
+            "install orchestray with `pip install -c constraints.txt`"
+        )
+        raise ConfigurationError([problem])
 
 
 def refuse_unusable_raft_files(settings: Settings) -> None:

@@ -18,6 +18,7 @@ def login(settings: Settings) -> Login:
             certificate=settings.MySQLTopologySSLCertFile,
             private_key=settings.MySQLTopologySSLPrivateKeyFile,
             verify=not settings.MySQLTopologySSLSkipVerify,
+            verifies_name=settings.MySQLTopologySSLVerifyHostname,
         )
     return Login(
         user=settings.MySQLTopologyUser,

@@ -60,6 +60,7 @@ def backend_of(settings: Settings) -> Backend:
         certificate=settings.MySQLOrchestratorSSLCertFile,
         private_key=settings.MySQLOrchestratorSSLPrivateKeyFile,
         verify=not settings.MySQLOrchestratorSSLSkipVerify,
+        verifies_name=settings.MySQLOrchestratorSSLVerifyHostname,
     )
     return MySQLBackend(
         host=settings.MySQLOrchestratorHost,

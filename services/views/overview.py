@@ -30,7 +30,14 @@ from services.views.servers import ServerStatus, StatusContext, server_status
 from services.views.succession import FailoverPrediction, Protection, describe_protection, predict_failover
 from services.views.words import ShortNames
 
-__all__ = ["ClusterLine", "Overview", "OverviewCache", "build_short_names", "read_recovery_blockers"]
+__all__ = [
+    "ClusterLine",
+    "Overview",
+    "OverviewCache",
+    "build_short_names",
+    "owners_of_detached",
+    "read_recovery_blockers",
+]
 
 _POLL_SECONDS = 1.0
 """The interval at which the store is read again."""
@@ -184,7 +191,7 @@ class OverviewCache:
         for recovery in _recoveries_newest_first(stored):
             by_cluster[recovery.analysis_entry.cluster_id].append(recovery)
         fragments: defaultdict[str, list[Cluster]] = defaultdict(list)
-        owners = _owners_of_detached(topology)
+        owners = owners_of_detached(topology)
         for cluster in topology.clusters:
             if cluster.name in owners:
                 fragments[owners[cluster.name]].append(cluster)
@@ -226,7 +233,7 @@ class OverviewCache:
         )
 
 
-def _owners_of_detached(topology: Topology) -> dict[str, str]:
+def owners_of_detached(topology: Topology) -> dict[str, str]:
     """Map the name of each fragment, and of each server that a rebuild has detached, to its cluster's id."""
     whole = {cluster.id: cluster for cluster in topology.clusters if cluster.id and not cluster.is_fragment}
     owners = {}

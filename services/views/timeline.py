@@ -51,6 +51,7 @@ _PHASES = {
     StepKind.OPEN: "Open",
     StepKind.SWITCH: "Open",
     StepKind.VERIFY: "Verify",
+    StepKind.DEPOSE: "Finish",
     **dict.fromkeys(
         (StepKind.RESTORE_WRITES, StepKind.RESTORE_SEMI_SYNC_SOURCE, StepKind.RESTORE_SEMI_SYNC_REPLICA,
          StepKind.RESTORE_SOURCE, StepKind.RESTORE_THREADS),
@@ -119,6 +120,7 @@ class Timeline:
     failed_name: str
     successor_name: str
     failed_at: str
+    detection_ms: int
     no_writes_ms: int | None
     lost: str
     lost_transactions: str
@@ -148,12 +150,14 @@ def build_timeline(
     facts = read_facts(recovery, journal, messages)
     decision = explained.decisions[-1] if explained.decisions else None
     steps = tuple(_recorded_steps(explained, name)) or tuple(_journal_steps(recovery, journal, name))
+    steps = _with_finishing_steps(steps)
     ranking = next((_milliseconds(fact.after) for fact in facts if fact.code == NoteCode.RANKED), None)
     if ranking is not None:
         steps = _with_ranking(steps, ranking, decision, name)
     state, tone = recovery_state(recovery, sequel)
     started, is_forced = recovery.recovery_start_timestamp, _is_forced(recovery, decision)
     outage = outage_seconds(started, explained, facts) if recovery.is_successful else None
+    detection = detection_seconds(started, explained, facts)
     loss = lost_by(decision, messages) if decision is not None else LossEstimate()
     lost, is_lossless = _describe_loss(recovery, loss)
     before, after = _before_and_after(recovery, decision, name)
@@ -167,7 +171,8 @@ def build_timeline(
         term=recovery.term,
         failed_name=name(recovery.analysis_entry.analyzed_instance_key),
         successor_name=name(recovery.successor_key) if recovery.successor_key.is_server_address else "",
-        failed_at=add_seconds(started, -detection_seconds(started, explained, facts)),
+        failed_at=add_seconds(started, -detection),
+        detection_ms=_milliseconds(detection),
         no_writes_ms=None if outage is None else _milliseconds(outage),
         lost=f"{lost} (forced)" if is_forced and recovery.successor_key.is_server_address else lost,
         lost_transactions="" if is_lossless else loss.transactions,
@@ -245,6 +250,16 @@ def _planned_steps(journal: Sequence[JournalEntry]) -> list[Step]:
     plans = (json.loads(entry.detail) for entry in journal if entry.kind in wanted)
     steps = {step.number: step for plan in plans for step in decode_steps(plan["steps"])}
     return [steps[number] for number in sorted(steps)]
+
+
+def _with_finishing_steps(steps: tuple[TimelineStep, ...]) -> tuple[TimelineStep, ...]:
+    """Rename the default phase of the steps that follow the promotion."""
+    opened = (at for at, step in enumerate(steps) if step.phase == "Open" and step.state != "failed")
+    promotion = max(opened, default=len(steps))
+    return tuple(
+        replace(step, phase="Finish") if at > promotion and step.phase == _DEFAULT_PHASE else step
+        for at, step in enumerate(steps)
+    )
 
 
 def _with_ranking(

@@ -44,6 +44,14 @@ def test_a_recovery_is_shown_and_acknowledged_on_the_page(
     expect(page.locator(".verdict")).to_contain_text("took over")
     expect(page.locator(".step.phase-open")).to_have_count(1)
     expect(page.locator(".opened")).to_contain_text("writable")
+    band, detection = (page.locator(part).bounding_box() for part in (".gap", ".phase-detect .track i"))
+    timeline = recovered.node.api(f"v2/recoveries/{recovered.node.api('audit-recovery')[0]['UID']}")[
+        "Timeline"
+    ]
+    track = page.locator(".axis .track").bounding_box()
+    length = timeline["DetectionMs"] + max(step["EndMs"] for step in timeline["Steps"])
+    assert band["width"] / track["width"] == pytest.approx(timeline["NoWritesMs"] / length, abs=0.02)
+    assert band["x"] == pytest.approx(detection["x"], abs=1)
     expect(page.locator(".small-tree")).to_have_count(2)
     expect(page.locator(".hook code")).to_contain_text(_HOSTILE)
     assert page.locator("img").count() == 0

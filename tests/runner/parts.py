@@ -62,6 +62,9 @@ PARTS = {
         Part("backends", _folders("integration/backends", "election", "store")),
         Part("raft", _folders("integration/raft")),
         Part("deployment", _folders("integration/deployment", "integration/sandbox")),
+        Part(
+            "installation", _files("integration/deployment", "image", "systemd", "kubernetes", "virtual_ip")
+        ),
         Part("actors", _folders("chaos")),
         Part("chaos", _files("chaos", "chaos")),
         Part("trials", _folders("trials")),

@@ -7,20 +7,29 @@ import re
 import shutil
 import socket
 import subprocess
+from importlib.metadata import requires
 from pathlib import Path
 from typing import Any
 
 import kubernetes_validate
 import pytest
 import yaml
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
+from actors import ray_versions
 from actors.processes import dashboard
 from services.config import load
+from services.version import RELEASE
 from tests.support.hosts.units import UNITS, Unit, environment_of
 from tests.support.paths import ROOT
 from tests.unit.api.app_client import client_of, memory_node
 
-SECRETS = {"ORCHESTRAY_RAFT_SECRET": "sixteen-characters", "ORCHESTRAY_PASSWORD": "x"}
+SECRETS = {
+    "ORCHESTRAY_RAFT_SECRET": "sixteen-characters",
+    "ORCHESTRAY_PASSWORD": "x",
+    "ORCHESTRAY_API_PASSWORD": "y",
+}
 UNIT_NAMES = [file.name for file in sorted(UNITS.glob("*.service"))]
 
 
@@ -120,7 +129,7 @@ def test_the_compose_file_is_valid() -> None:
 
 @pytest.mark.long
 def test_the_compose_file_requires_the_secrets() -> None:
-    bare = {name: value for name, value in os.environ.items() if name not in SECRETS}
+    bare = {name: value for name, value in (os.environ | SECRETS).items() if name != "ORCHESTRAY_RAFT_SECRET"}
     done = subprocess.run(
         [*_compose_command(), "-f", str(ROOT / "compose.yaml"), "config"],
         env=bare, capture_output=True, text=True, timeout=60, check=False,
@@ -147,16 +156,36 @@ def test_files_copied_into_the_image_exist_and_match_dockerignore() -> None:
     copied = [words[1] for line in text.splitlines() if (words := line.split())[:1] == ["COPY"]]
     sources = {source for source in copied if not source.startswith("--")}
     kept = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
-    assert (
-        sources
-        == kept
-        == {"pyproject.toml", "actors", "api", "orchestray", "services", "deploy/docker/orc-topology.cnf"}
-    )
+    assert sources == kept >= {"pyproject.toml", "constraints.txt", "actors", "api", "orchestray", "services"}
     assert all((ROOT / source).exists() for source in sources)
 
 
 def _manifests() -> list[dict[str, Any]]:
     return list(yaml.safe_load_all((ROOT / "deploy/kubernetes/orchestray.yaml").read_text()))
+
+
+def test_the_release_number_is_the_same_everywhere() -> None:
+    assert f'version = "{RELEASE}"' in (ROOT / "pyproject.toml").read_text()
+    assert f"\n## {RELEASE}\n" in (ROOT / "CHANGELOG.md").read_text()
+    for file in (ROOT / "deploy/kubernetes").glob("*.yaml"):
+        assert re.findall(r"image: (\S+)", file.read_text()) == [f"orchestray:{RELEASE}"]
+
+
+@pytest.mark.parametrize("python", ["3.10", "3.11", "3.12", "3.13", "3.14"])
+def test_the_constraints_pin_each_dependency_once_and_a_ray_with_the_fast_start(python: str) -> None:
+    environment = {"python_version": python, "python_full_version": f"{python}.1", "extra": ""}
+
+    def applying(lines: list[str]) -> list[Requirement]:
+        parsed = (Requirement(line) for line in lines if not line.startswith("#"))
+        return [entry for entry in parsed if entry.marker is None or entry.marker.evaluate(environment)]
+
+    text = (ROOT / "constraints.txt").read_text()
+    assert "://" not in text
+    pins = [(pin.name, str(pin.specifier).removeprefix("==")) for pin in applying(text.splitlines())]
+    for needed in applying(requires("orchestray") or []):
+        (version,) = (version for name, version in pins if name == canonicalize_name(needed.name))
+        assert version in needed.specifier
+    assert dict(pins)["ray"].startswith(ray_versions._KNOWN)
 
 
 def test_kubernetes_accepts_the_manifests() -> None:

@@ -12,6 +12,7 @@ import contextlib
 import http.client
 import json
 import socket
+import ssl
 import sys
 import threading
 import time
@@ -50,6 +51,16 @@ class _NoReplyError(Exception):
         super().__init__(reason)
         self.sent = sent
 
+    @property
+    def tls_advice(self) -> str:
+        """Return the cause and the fix if the server's certificate was refused, or ""."""
+        if not isinstance(self.__cause__, ssl.SSLCertVerificationError):
+            return ""
+        return (
+            f". Its certificate was refused ({self.__cause__.verify_message}): use the host name in the "
+            "certificate, and set SSL_CERT_FILE to the CA's file"
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class Api:
@@ -67,13 +78,15 @@ class Api:
         """
         url = f"{self.url}/{quote(path.removeprefix('/'), safe='/?&=%:;,@+$!*()[]~')}"
         limit_seconds = CHANGE_SECONDS if changes else READ_SECONDS
-        last_start = time.monotonic() + LAST_TRY_STARTS_SECONDS
+        last_start, advice = time.monotonic() + LAST_TRY_STARTS_SECONDS, ""
         for pause_seconds in RETRY_PAUSES_SECONDS:
             try:
                 status, body = _fetch(url, self.headers, limit_seconds)
             except _NoReplyError as error:
                 if changes and error.sent:
                     raise self._unknown_outcome_error(path, str(error)) from error
+                if advice := error.tls_advice:
+                    break
             else:
                 if status == http.HTTPStatus.UNAUTHORIZED:
                     raise _access_denied_error(self.url)
@@ -88,7 +101,7 @@ class Api:
             time.sleep(pause_seconds)
         raise ClientError(
             f"Cannot access orchestrator at {mask_credentials(self.url)}.  "
-            "Check ORCHESTRATOR_API is configured correctly and orchestrator is running"
+            f"Check ORCHESTRATOR_API is configured correctly and orchestrator is running{advice}"
         )
 
     def post(self, path: str, value: object) -> Any:
@@ -122,7 +135,9 @@ class Api:
         """Return the HTTP status of a path, or 0 if there is no response within a second."""
         try:
             return _fetch(f"{self.url}/{path}", self.headers, LEADER_CHECK_SECONDS)[0]
-        except _NoReplyError:
+        except _NoReplyError as error:
+            if error.tls_advice:
+                sys.stderr.write(f"Skipping {mask_credentials(self.url)}{error.tls_advice}\n")
             return 0
 
 

@@ -16,7 +16,7 @@ interface Acknowledgement { By: string; At: string; Comment: string }
 
 interface RecoveryTimeline {
   State: 'running' | 'done' | 'refused'; Tone: Tone; Sentence: string; Reason: string; IsPlanned: boolean; Node: string; Term: number; FailedName: string; SuccessorName: string;
-  FailedAt: string; LostTransactions: string; IsLossless: boolean; IsForced: boolean; IsOver: boolean;
+  FailedAt: string; DetectionMs: number; LostTransactions: string; IsLossless: boolean; IsForced: boolean; IsOver: boolean;
   NoWritesMs: number | null; Lost: string; Steps: TimelineStep[]; Evidence: { AfterMs: number; Text: string }[];
   Hooks: { Name: string; ExitCode: number | null; TookMs: number | null; Output: string }[];
   Before: PlacedServer[]; After: PlacedServer[]; Acknowledgement: Acknowledgement | null; BlockedUntil: string;

@@ -9,7 +9,7 @@ import { Link } from '../router.js';
 import { clusterOf, isSame, useStore, useWhyNot } from '../store.js';
 import { clock, millis, now, parse } from '../words.js';
 import { SmallTree } from './recovery_tree.js';
-import { Timeline, useElapsed } from './timeline.js';
+import { Timeline, leadOf, useElapsed } from './timeline.js';
 
 /** @param {{ params: { uid: string } }} props */
 export function Recovery({ params: { uid } }) {
@@ -49,7 +49,7 @@ function Told({ found, timeline, again }) {
     ${timeline.WaysOut.length > 0 && html`<${WaysOut} found=${found} timeline=${timeline} />`}
     <${Timeline} timeline=${timeline} elapsed=${elapsed} />
     <div class="thirds">
-      <section><h3>Evidence</h3>${timeline.Evidence.length ? html`<ul class="seen">${timeline.Evidence.map((one) => html`<li><time>+${millis(one.AfterMs)}</time><span><${Named} text=${sentence(one.Text)} /></span></li>`)}</ul>` : html`<p class="none">Nothing was recorded.</p>`}
+      <section><h3>Evidence</h3>${timeline.Evidence.length ? html`<ul class="seen">${timeline.Evidence.map((one) => html`<li><time>+${millis(one.AfterMs + leadOf(timeline))}</time><span><${Named} text=${sentence(one.Text)} /></span></li>`)}</ul>` : html`<p class="none">Nothing was recorded.</p>`}
         ${timeline.Hooks.length > 0 && html`<h3>Hook output</h3>${timeline.Hooks.map((one) => html`<div class="hook"><b>${one.Name}</b><span class=${one.ExitCode === 0 ? '' : 'high'}>${one.ExitCode === null ? 'failed' : `exit ${one.ExitCode}`}${one.TookMs !== null && `, ${millis(one.TookMs)}`}</span>${one.Output && html`<code tabindex="0">${one.Output}</code>`}</div>`)}`}</section>
       <section class="trees"><${SmallTree} servers=${timeline.Before} successor=${successor} title="Before" />
         ${timeline.After.length > 0 && html`<${SmallTree} servers=${timeline.After} successor=${successor} title=${state === 'running' ? 'As planned' : 'After'} />`}</section>
@@ -62,7 +62,7 @@ function Told({ found, timeline, again }) {
 /** @param {{ found: RecoveryReply, timeline: RecoveryTimeline, again: () => void }} props */
 function Acknowledging({ found, timeline, again }) {
   const [comment, setComment] = useState(''), [refused, setRefused] = useState(''), [isSent, setSent] = useState(false);
-  const locked = useWhyNot(), done = timeline.Acknowledgement, name = found.ClusterAlias || found.ClusterName, until = parse(timeline.BlockedUntil);
+  const locked = useWhyNot(), done = timeline.Acknowledgement, until = parse(timeline.BlockedUntil);
   if (done) return html`<section class="acked"><${Mark} name="done" /><div><p>${done.Comment || 'Acknowledged.'}</p><span>${done.By}${done.At && html`, <${Time} at=${done.At} seconds=${false} withDay />`}</span></div></section>`;
   /** @param {Event} event */
   const send = async (event) => {
@@ -71,7 +71,7 @@ function Acknowledging({ found, timeline, again }) {
     setRefused('');
     try {
       await change(`ack-recovery/uid/${encodeURIComponent(found.UID)}?comment=${encodeURIComponent(comment.trim())}`);
-      toast(`Acknowledged. ${name} can fail over automatically again.`);
+      toast('Acknowledged. The cluster can fail over automatically again.');
       document.getElementById('main')?.focus({ preventScroll: true });
       again();
     } catch (error) {
@@ -80,7 +80,7 @@ function Acknowledging({ found, timeline, again }) {
       say('Not acknowledged.');
     }
   };
-  return html`<form class="ack" onSubmit=${send}><label for="comment"><b>Acknowledge</b> ${until > now() ? `Automatic failover of ${name} is blocked until ${clock(until, false)} or until acknowledged.` : 'Record that this failover has been reviewed.'}</label>
+  return html`<form class="ack" onSubmit=${send}><label for="comment"><b>Acknowledge</b> ${until > now() ? `The next automatic failover of this cluster is blocked until ${clock(until, false)} or until acknowledged.` : 'Record that this failover has been reviewed.'}</label>
     <div><textarea id="comment" rows="1" required maxlength="2000" placeholder="Cause and follow-up" value=${comment} disabled=${Boolean(locked)} onInput=${(/** @type {any} */ event) => setComment(event.target.value)}></textarea>
     <button class="button primary" disabled=${Boolean(locked) || isSent} title=${locked || null}>Acknowledge</button></div>${refused && html`<p class="high" role="alert"><${Named} text=${refused} /></p>`}${locked && html`<p class="note">${locked}</p>`}</form>`;
 }

@@ -22,11 +22,15 @@ export function useElapsed(timeline, began) {
   return () => (timeline.State === 'running' ? report.current.ms + Math.max(0, (get().lost || Date.now()) - report.current.at) : reached(timeline));
 }
 
-/** When writes stopped and went on again, in ms; null: not (yet). @param {RecoveryTimeline} timeline */
-function gapOf({ Steps: steps, IsPlanned: isPlanned, State: state }) {
+/** The page counts time from the last contact with a failed master, as its outage does. @param {RecoveryTimeline} timeline */
+export const leadOf = (timeline) => (timeline.IsPlanned ? 0 : timeline.DetectionMs);
+
+/** When writes stopped and went on again, in ms since the recovery began; null: not (yet). @param {RecoveryTimeline} timeline */
+function gapOf({ Steps: steps, IsPlanned: isPlanned, State: state, NoWritesMs: quiet, DetectionMs: detection }) {
+  if (!isPlanned && quiet !== null) return { begin: -detection, end: quiet - detection };
   const opens = steps.filter((one) => one.Phase === 'Open' && one.State === 'past').map((one) => one.EndMs ?? 0);
   const closes = steps.filter((one) => one.Phase === 'Close').map((one) => one.BeginMs).filter((ms) => ms !== null);
-  const begin = isPlanned ? (closes.length ? Math.min(...closes) : null) : 0;
+  const begin = isPlanned ? (closes.length ? Math.min(...closes) : null) : -detection;
   return { begin: state === 'refused' ? null : begin, end: opens.length ? Math.max(...opens) : null };
 }
 
@@ -48,29 +52,33 @@ export function Timeline({ timeline, elapsed }) {
 
 /** @param {{ timeline: RecoveryTimeline, shown: number, total: number, hasCursor: boolean }} props */
 function Chart({ timeline, shown, total, hasCursor }) {
-  const part = (/** @type {number} */ ms) => `${(Math.min(ms, total) / total) * 100}%`;
-  const round = TICKS.find((size) => total / size <= 6) || 86400000, { begin, end } = gapOf(timeline), isOpen = end !== null && shown >= end;
-  const ticks = Array.from({ length: Math.floor(total / round) + 1 }, (_, i) => i * round);
+  const { begin, end } = gapOf(timeline), isOpen = end !== null && shown >= end, lead = leadOf(timeline);
+  const from = -Math.min(lead, 4 * total), span = total - from; // a long wait would leave no room for the steps
+  const share = (/** @type {number} */ ms) => (Math.max(from, Math.min(ms, total)) - from) / span, part = (/** @type {number} */ ms) => `${share(ms) * 100}%`;
+  const round = TICKS.find((size) => span / size <= 6) || 86400000, first = Math.ceil((from + lead) / round);
+  const ticks = Array.from({ length: Math.floor((total + lead) / round) - first + 1 }, (_, i) => (first + i) * round);
   const at = isOpen ? end : Math.min(shown, total);
+  /** @type {TimelineStep[]} */
+  const detection = lead ? [{ ...timeline.Steps[0], Phase: 'Detect', Name: timeline.FailedName, Text: 'Last contact, until the recovery begins', State: 'past', BeginMs: -lead, EndMs: 0, Error: '' }] : [];
   let phase = '';
   return html`<div class="chart" role="list"><div class="axis" aria-hidden="true"><span></span><span></span><span class="track">
-      ${begin !== null && begin < at && html`<b class="gap" style=${{ '--x': part(begin), '--w': `${((Math.min(at, total) - begin) / total) * 100}%` }}></b>`}
-      ${ticks.map((ms) => html`<i key=${ms} style=${{ '--x': part(ms) }}><span>${ms ? millis(ms) : '0'}</span></i>`)}</span><span></span></div>
-    ${timeline.Steps.map((step, i) => {
+      ${begin !== null && begin < at && html`<b class="gap" style=${{ '--x': part(begin), '--w': `${(share(at) - share(begin)) * 100}%` }}></b>`}
+      ${ticks.map((ms) => html`<i key=${ms} style=${{ '--x': part(ms - lead) }}><span>${ms ? millis(ms) : '0'}</span></i>`)}</span><span></span></div>
+    ${[...detection, ...timeline.Steps].map((step, i) => {
       const isFirst = step.Phase !== phase;
       phase = step.Phase;
-      return html`<${Row} key=${i} step=${step} isFirst=${isFirst} shown=${shown} total=${total} />`;
+      return html`<${Row} key=${i} step=${step} isFirst=${isFirst} shown=${shown} share=${share} />`;
     })}
-    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${at / total > 0.82 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${at / total > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writable' : 'now'}</span></i></span></div>`}</div>`;
+    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${share(at) > 0.82 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${share(at) > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writable' : 'now'}</span></i></span></div>`}</div>`;
 }
 
-/** @param {{ step: TimelineStep, isFirst: boolean, shown: number, total: number }} props */
-function Row({ step, isFirst, shown, total }) {
+/** @param {{ step: TimelineStep, isFirst: boolean, shown: number, share: (ms: number) => number }} props */
+function Row({ step, isFirst, shown, share }) {
   const begin = step.BeginMs, isNext = begin === null || begin > shown, isNow = !isNext && (step.EndMs === null || step.EndMs > shown);
-  const end = isNext ? 0 : Math.min(step.EndMs ?? shown, shown, Math.max(total, step.EndMs ?? 0)), state = isNext ? 'next' : isNow ? 'now' : 'past', isBad = step.State === 'failed' && !isNow && !isNext;
+  const end = isNext ? 0 : Math.min(step.EndMs ?? shown, shown), state = isNext ? 'next' : isNow ? 'now' : 'past', isBad = step.State === 'failed' && !isNow && !isNext;
   const text = `${plain(step.Text)}${isBad && step.Error && !step.Text.includes(step.Error) ? `: ${step.Error}` : ''}`;
   return html`<div role="listitem" class=${`step ${state} phase-${step.Phase.toLowerCase()}${isBad ? ' bad' : ''}${isFirst ? ' begins' : ''}`}><span class="phase">${isFirst ? step.Phase : html`<span class="unseen">${step.Phase}</span>`}</span>
     <span class="what" title=${`${step.Name} ${text}`}>${step.Name && html`<b>${step.Name}</b> `}<${Named} text=${text} /></span>
-    <span class="track" aria-hidden="true">${begin !== null && !isNext && html`<i style=${{ '--x': `${(begin / total) * 100}%`, '--w': `max(3px, ${((end - begin) / total) * 100}%)` }}></i>`}</span>
+    <span class="track" aria-hidden="true">${begin !== null && !isNext && html`<i style=${{ '--x': `${share(begin) * 100}%`, '--w': `max(3px, ${(share(end) - share(begin)) * 100}%)` }}></i>`}</span>
     <span class="took">${isNext ? html`<span class="unseen">not yet</span>` : millis(end - (begin || 0))}</span></div>`;
 }

@@ -75,6 +75,8 @@ class RecoveryTimeline(TypedDict):
     SuccessorName: str
     FailedAt: str
     """The time of the last successful contact with the failed master. For other changes, the start time."""
+    DetectionMs: int
+    """The time from ``FailedAt`` until the start, from which the times of steps and evidence count."""
     NoWritesMs: int | None
     """The time from ``FailedAt`` until the new master could commit, or the write pause of a takeover.
     Null if the outage is ongoing or its length is unknown."""

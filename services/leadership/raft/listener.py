@@ -170,7 +170,7 @@ class Listener:
         self.channels[channel.member] = channel
 
     def _record_refusal(self, host: str, error: Exception) -> None:
-        known, why = self._refused.pop(host, None), str(error)
+        known, why = self._refused.pop(host, None), str(error) or "the handshake was not completed"
         if known is None or known.reason != why:
             _log.warning("raft: a connection was refused", host=host, reason=why)
         while len(self._refused) >= _REFUSED_MAX:

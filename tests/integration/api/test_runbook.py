@@ -26,7 +26,9 @@ from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
 from tests.support.mysql.servers import connect
 from tests.support.paths import ROOT
 
-ROWS = re.findall(r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/operate/runbook.md").read_text(), re.MULTILINE)
+ROWS = re.findall(
+    r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/operate/runbook.md").read_text(), re.MULTILINE
+)
 TESTED = {"no acting node"}  # it has no command; tests/integration/raft/test_three_nodes.py produces it
 UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
 

@@ -207,7 +207,7 @@ def test_ray_up_starts_a_cluster_that_fails_over_and_ray_down_stops_it(setup: La
 
     password = setup.topology.accounts.orchestray.password
     assert not [file for file in setup.worker.home.rglob("*.conf.json") if password in file.read_text()]
-    assert (setup.worker.home / "orchestray-src" / "ray-version.txt").read_text().startswith("ray==2.")
+    assert (setup.worker.home / "orchestray-src" / "constraints.txt").exists()
 
     # The dashboard is served at its port, and requires the token.
     assert http_get(f"{setup.dashboard}/api/v0/nodes")[0] == 401

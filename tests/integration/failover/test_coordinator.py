@@ -437,27 +437,33 @@ async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
     assert len(harness.writable()) == 1
 
 
-async def test_a_failover_that_was_refused_because_a_replica_stalled_briefly_is_retried(
-    harness: RecoveryHarness, nodes: list[CoordinatorNode], monkeypatch: pytest.MonkeyPatch
+async def test_a_failover_that_was_refused_because_the_replicas_stalled_briefly_is_retried(
+    server_binary: Mysqld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
-    node, stalls, prepare = nodes[0], harness.replicas[0], Sessions.prepare
+    servers = ReusableTopology(server_binary, TopologySpec(semi_sync="lossless", replicas=2))
+    request.addfinalizer(servers.stop)
+    harness, prepare = RecoveryHarness(servers.topology()), Sessions.prepare
 
     async def connect_and_stall(sessions: Sessions, instances: Any) -> None:
         await prepare(sessions, instances)
-        stalls.pause()
+        for replica in harness.replicas:
+            replica.pause()
 
-    harness.master.kill()
-    view = await node.view()
-    with monkeypatch.context() as patch:
-        patch.setattr(Sessions, "prepare", connect_and_stall)
-        node.coordinator.consider(view)
-        await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
-    stalls.resume()
-    assert harness.writable() == []
-    deadline = time.monotonic() + 10 * MARGIN
-    while not harness.writable() and time.monotonic() < deadline:
-        node.coordinator.consider(await node.view())
-        await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
+    await harness.poll_all()
+    async with CoordinatorNode.running(harness, tmp_path) as node:
+        harness.master.kill()
+        view = await node.view()
+        with monkeypatch.context() as patch:
+            patch.setattr(Sessions, "prepare", connect_and_stall)
+            node.coordinator.consider(view)
+            await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
+        for replica in harness.replicas:
+            replica.resume()
+        assert harness.writable() == []
+        deadline = time.monotonic() + 10 * MARGIN
+        while not harness.writable() and time.monotonic() < deadline:
+            node.coordinator.consider(await node.view())
+            await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
     assert len(harness.writable()) == 1
 
 

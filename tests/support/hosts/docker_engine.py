@@ -19,6 +19,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.containers import connect_docker
 from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.processes import spawn
+from tests.support.hosts.namespaces import Namespace
 from tests.support.waiting import MARGIN
 
 __all__ = ["engine", "import_mysql_image"]
@@ -28,9 +29,12 @@ _START_SECONDS = 40.0
 
 
 @contextmanager
-def engine(folder: Path) -> Iterator[bool]:
-    """Yield whether Docker is usable. If none runs, start an engine in ``folder`` and set DOCKER_HOST."""
-    if _is_reachable():
+def engine(folder: Path, host: Namespace | None = None) -> Iterator[bool]:
+    """Yield whether Docker is usable. If none runs, start an engine in ``folder`` and set DOCKER_HOST.
+
+    With ``host``, always start one, in that network namespace. Only then do its containers have networks.
+    """
+    if host is None and _is_reachable():
         yield True
         return
     dockerd = shutil.which("dockerd", path=os.pathsep.join((os.environ["PATH"], "/usr/sbin")))
@@ -40,8 +44,9 @@ def engine(folder: Path) -> Iterator[bool]:
     command = [
         *(dockerd, "--host", f"unix://{folder}/s", "--data-root", str(folder / "data")),
         *("--exec-root", str(folder / "exec"), "--pidfile", str(folder / "pid")),
-        *("--bridge=none", "--iptables=false", "--ip6tables=false"),  # leave the host's network alone
+        *("--iptables=false", "--ip6tables=false"),
     ]
+    command = [*host.command_prefix, *command] if host else [*command, "--bridge=none"]
     child = spawn(command, log=folder / "log", directory=folder, die_with_parent=True)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("DOCKER_HOST", f"unix://{folder}/s")

@@ -84,6 +84,7 @@ def test_a_finished_recovery_shows_steps_evidence_hooks_and_the_new_topology() -
     assert [step.phase for step in found.steps][:3] == ["Freeze", "Freeze", "Rank"]
     made_writable = next(step for step in found.steps if step.phase == "Open")
     attached = next(step for step in found.steps if step.phase == "Re-point")
+    assert "Prepare" not in [step.phase for step in found.steps[found.steps.index(made_writable) :]]
     assert found.no_writes_ms == attached.end_ms > made_writable.end_ms, "commits wait for the first replica"
     assert [(item.after_ms, item.text) for item in found.evidence] == [(1, "m:3306 refuses connections")]
     assert [(hook.exit_code, hook.took_ms, hook.output) for hook in found.hooks] == [

@@ -14,8 +14,9 @@ const SHOWN = 8;
 const WORST = ['down', 'warn', 'run', 'left'];
 
 /** Would a recovery begin by itself? @param {ClusterState} cluster @param {boolean} isOn */
-function whether({ RecoveriesOff, RecoveriesOffDetail, HeldBackBy }, isOn) {
+function whether({ RecoveriesOff, RecoveriesOffDetail, HeldBackBy, IsBlocked }, isOn) {
   if (!isOn) return 'Off, everywhere';
+  if (IsBlocked && !RecoveriesOff) return 'Blocked'; // the section above says why, and until when
   return RecoveriesOff ? `Off ${RecoveriesOffDetail}`.trim() : HeldBackBy ? html`Held back<span class="why"><${Named} text=${HeldBackBy} /></span>` : 'On';
 }
 

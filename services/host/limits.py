@@ -1,0 +1,49 @@
+"""Reads how many CPUs and how much memory this process may use, on a host, in a container or in a unit."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+__all__ = ["memory_limit_bytes", "processor_limit"]
+
+_GROUPS = Path("/sys/fs/cgroup")
+_OWN_GROUPS = Path("/proc/self/cgroup")
+
+
+def processor_limit() -> float:
+    limits = [float(len(os.sched_getaffinity(0)))]
+    for folder in _groups("cpu"):
+        words = _read(folder / "cpu.max", folder / "cpu.cfs_quota_us", folder / "cpu.cfs_period_us")
+        if len(words) == 2 and words[0].isdigit():
+            limits.append(int(words[0]) / int(words[1]))
+    return min(limits)
+
+
+def memory_limit_bytes() -> int:
+    limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    for folder in _groups("memory"):
+        limits += map(
+            int, filter(str.isdigit, _read(folder / "memory.max", folder / "memory.limit_in_bytes"))
+        )
+    return min(limits)
+
+
+def _groups(controller: str) -> Iterator[Path]:
+    """Yield this process's control group and its ancestors, in either version of the hierarchy."""
+    with suppress(OSError):
+        for line in _OWN_GROUPS.read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            if not controllers or controller in controllers.split(","):
+                own = Path(path.lstrip("/"))
+                yield from (_GROUPS / controllers / group for group in (own, *own.parents))
+
+
+def _read(*files: Path) -> list[str]:
+    words = []
+    for file in files:
+        with suppress(OSError):
+            words += file.read_text().split()
+    return words

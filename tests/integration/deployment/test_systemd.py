@@ -1,0 +1,201 @@
+"""Boots real systemd in containers, and installs the units with the commands of the manual."""
+
+from __future__ import annotations
+
+import json
+import re
+import secrets
+
+import pytest
+
+from tests.integration.deployment.containers import (
+    BASE_IMAGE,
+    address_of,
+    docker,
+    docker_host,
+    documented_blocks,
+    remove_containers,
+    servers_on,
+    writable_replicas,
+)
+from tests.support.paths import ROOT
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.long, pytest.mark.alone]
+
+FILE = "/etc/orchestray/orchestray.conf.json"
+_SOURCES = (
+    "pyproject.toml",
+    "constraints.txt",
+    "README.md",
+    "actors",
+    "api",
+    "services",
+    "orchestray",
+    "deploy",
+)
+_PAGE = "deploy/install.md"
+INSTALL, CONFIGURATION, WRITE_SECRETS, START = documented_blocks(_PAGE, "Install a node")[:4]
+
+
+class Machine:
+    """A container whose first process is systemd. It may mount, and manage its own control groups."""
+
+    def __init__(self, image="installed"):
+        self.name = secrets.token_hex(4)
+        boot = "findmnt -lRno TARGET /sys/fs/cgroup | xargs -n1 mount -o remount,bind,rw && exec /sbin/init"
+        options = ("--cap-add=SYS_ADMIN", "--cgroupns=private", "--tmpfs=/run", "--shm-size=256m")
+        options += ("--security-opt=apparmor=unconfined", "--env=container=docker", "--stop-signal=RTMIN+3")
+        docker("run", "--detach", f"--name={self.name}", *options, image, "sh", "-c", boot)
+        self.wait_booted()
+
+    def wait_booted(self):
+        self.until("systemctl is-system-running | grep -E 'running|degraded'", 90)
+
+    def sh(self, script, **options):
+        return docker("exec", "--interactive", "--workdir=/src", self.name, "sh", "-ec", script, **options)
+
+    def succeeds(self, script):
+        return self.sh(script, check=False).returncode == 0
+
+    def until(self, script, seconds=30):
+        wait_until(lambda: self.succeeds(script), seconds, lambda: f"{script}: {self.journal()}")
+
+    def journal(self):
+        return self.sh("journalctl --no-pager -n 60", check=False).stdout + docker("logs", self.name).stderr
+
+    def property(self, name, unit="orchestray"):
+        return self.sh(f"systemctl show --value -p {name} {unit}").stdout.strip()
+
+    def configure(self, password="unused", **changes):
+        self.sh(
+            f"cat >{FILE}", input=json.dumps(json.loads(CONFIGURATION) | {"DiscoverySeeds": []} | changes)
+        )
+        self.sh(WRITE_SECRETS.replace("…", password))
+
+
+def get(path, host="127.0.0.1"):
+    return f"curl -sf -m 3 http://{host}:3000/{path}"
+
+
+@pytest.fixture(scope="module")
+def host():
+    with docker_host() as namespace:
+        docker("run", "--detach", "--name=sources", "--workdir=/src", BASE_IMAGE, "sleep", "infinity")
+        for source in _SOURCES:
+            docker("cp", ROOT / source, "sources:/src")
+        docker("exec", "sources", "sh", "-ec", INSTALL, seconds=120)
+        docker("commit", "sources", "installed", seconds=120)
+        yield namespace
+
+
+@pytest.fixture(autouse=True)
+def _no_containers_left(host):
+    yield
+    remove_containers()
+
+
+def test_the_unit_survives_a_reload_a_killed_actor_a_crash_and_a_reboot_and_then_fails_over(host, mysqld):
+    with servers_on(host, mysqld) as servers:
+        machine, account = Machine(), servers.accounts.orchestray
+        settings = {"DiscoverySeeds": [str(servers.master.key)], "MySQLTopologyUser": account.user}
+        machine.configure(account.password, **settings)
+        machine.sh(START)
+        assert machine.succeeds(get("health/live"))
+        main = machine.property("MainPID")
+
+        machine.configure(account.password, InstancePollSeconds="5")
+        assert not machine.succeeds("systemctl reload orchestray")
+        machine.until("journalctl -u orchestray | grep 'not reloaded.*InstancePollSeconds'")
+        machine.sh("echo 'orchestray ALL=(ALL) NOPASSWD: /usr/bin/touch' >/etc/sudoers.d/orchestray")
+        machine.configure(account.password, **settings, PostFailoverProcesses=["sudo touch /etc/failed-over"])
+        machine.sh("systemctl reload orchestray")
+        machine.until("journalctl -u orchestray | grep 'configuration reloaded'")
+
+        leader = machine.sh("pgrep -f '^ray::Leader'").stdout.strip()
+        machine.sh(f"kill -KILL {leader}")
+        machine.until(f"pgrep -f '^ray::Leader' | grep -vx {leader} && {get('health/leader')}")
+        assert (machine.property("MainPID"), machine.property("OOMPolicy")) == (main, "continue")
+
+        machine.sh(f"kill -KILL {main}")
+        machine.until(
+            f"test $(systemctl show --value -p NRestarts orchestray) = 1 && {get('health/leader')}", 60
+        )
+        assert machine.succeeds("grep -l LeaderActor /var/lib/orchestray/*/logs/*/*")
+
+        docker("restart", "--time=60", machine.name)
+        machine.wait_booted()
+        machine.until("/opt/orchestray/bin/orchestray -c outlook | grep 'lost: no acknowledged'", 60)
+        servers.master.kill()
+        wait_until(lambda: writable_replicas(servers), 30, machine.journal)
+        machine.until("test -e /etc/failed-over")
+        machine.sh("systemctl stop orchestray")
+        assert machine.property("Result") == "success"
+
+
+def test_a_bad_configuration_fails_the_start_and_a_missing_leader_does_not():
+    machine = Machine()
+    machine.configure(InstancePollSeconds="5")
+    machine.sh("cp deploy/systemd/orchestray.service /etc/systemd/system")
+    assert not machine.succeeds("systemctl start orchestray")
+    assert (machine.property("ActiveState"), machine.property("NRestarts")) == ("failed", "0")
+    machine.until("journalctl -u orchestray | grep InstancePollSeconds")
+
+    members = [f"127.0.0.1:{port}" for port in (10008, 10009, 10010)]
+    machine.configure(
+        RaftEnabled=True, RaftDataDir="/var/lib/orchestray/raft", RaftBind=members[0], RaftNodes=members
+    )
+    machine.sh("install -D -t /etc/systemd/system/orchestray.service.d deploy/systemd/hardening.conf")
+    machine.sh(f"systemctl daemon-reload && systemctl start orchestray && {get('health/live')}")
+    assert not machine.succeeds(get("health/leader"))
+    assert machine.property("NoNewPrivileges") == "yes"
+
+
+def test_the_head_and_worker_units_report_failures_and_survive_a_killed_head():
+    head, worker = Machine(), Machine()
+    at_head, at_worker = address_of(head.name), address_of(worker.name)
+    prepare, on_head, on_worker = documented_blocks("deploy/ray.md", "With systemd")[:3]
+    head.configure(InstancePollSeconds="5")
+    for machine, address in ((head, at_head), (worker, at_worker)):
+        script = (
+            prepare.replace("TOKEN", "f" * 64).replace("THIS_HOST", address).replace("HEAD_HOST", at_head)
+        )
+        machine.sh(script)
+    assert not head.succeeds(on_head)
+    head.sh("systemctl stop orchestray-head")
+    head.configure(ListenAddress=":3000")
+    head.sh(on_head)
+    assert head.succeeds(get("health/live"))
+    worker.sh(on_worker)
+    worker.until(get("health/leader", at_worker), 60)
+
+    head.sh("systemctl reload orchestray-head")
+    head.configure(InstancePollSeconds="5")
+    assert not head.succeeds("systemctl reload orchestray-head")
+    head.configure(ListenAddress=":3000")
+
+    main = head.property("MainPID", "orchestray-head")
+    head.sh("pkill -KILL gcs_server")
+    wait_until(lambda: head.property("MainPID", "orchestray-head") not in (main, "0"), 60, head.journal)
+    head.until(f"systemctl is-active orchestray-head && {get('health/leader')}", 60)
+    worker.until(get("health/leader", at_worker), 60)
+    for machine, unit in ((worker, "orchestray-worker"), (head, "orchestray-head")):
+        machine.sh(f"systemctl stop {unit}")
+        assert machine.property("Result", unit) == "success"
+
+
+def test_a_folder_of_wheels_installs_the_tested_versions_without_an_index():
+    collect, install = documented_blocks(_PAGE, "Without a network")
+    script = f"""
+        export PATH=/opt/orchestray/bin:$PATH
+        {collect}
+        rm -r /opt/orchestray /wheels /etc/pip.conf
+        {install}
+        cd / && orchestray --version >&2 && pip check >&2 && pip freeze >/src/installed
+        cat /src/installed
+    """
+    output = docker("run", "--network=none", "installed", "sh", "-ec", script, seconds=150).stdout
+    installed = set(re.findall(r"(?m)^[\w.-]+==\S+$", output.lower().replace("_", "-")))
+    pinned = {line.split()[0] for line in (ROOT / "constraints.txt").read_text().splitlines()}
+    assert len(installed) > 20
+    assert {name.partition("==")[0] for name in installed - pinned} == {"orchestray"}
