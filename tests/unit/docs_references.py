@@ -38,7 +38,8 @@ def findings() -> str:
     return "\n".join((
         "# Findings", "", _NOTICE, "",
         "`orchestray -c replication-analysis` lists the current findings. Their `Reasons` name the servers",
-        "and the exact [command](commands.md). [Monitoring](../operate/monitoring.md#findings) says which to page for.",
+        "and the exact [command](commands.md).",
+        "[Monitoring](../operate/monitoring.md#findings) says which to page for.",
         "", "## Failures", "", *head, *failures,
         "", "## Structure warnings", "", *head, *warnings, "",
     ))  # fmt: skip

@@ -47,7 +47,9 @@ def _texts() -> Iterator[str]:
         text = re.sub(r"\$\{[^{}]*\}", "X", file.read_text(encoding="utf-8"))
         yield from re.sub(r"\$\{[^{}]*\}", "X", text).replace("'", "`").splitlines()
     for file in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")):
-        yield from _markdown_lines(file.read_text(encoding="utf-8"))
+        lines = _markdown_lines(file.read_text(encoding="utf-8"))
+        # The reference quotes the help, in which a description follows each command.
+        yield from (re.sub(r"(?<=\S)  .*", "", line) for line in lines) if file.stem == "commands" else lines
 
 
 def parse_error(line: str) -> str:

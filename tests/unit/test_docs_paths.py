@@ -17,7 +17,7 @@ def test_every_path_exists() -> None:
     for page in PAGES:
         for path in PATH.findall(page.read_text(encoding="utf-8")):
             found += 1
-            if not any(ROOT.glob(path)):
+            if not any(ROOT.glob(path)) and not (path.endswith(".md") and (page.parent / path).exists()):
                 missing.append(f"{page.relative_to(ROOT)}: {path}")
     assert found > 40
     assert missing == []

@@ -59,7 +59,7 @@ function Chart({ timeline, shown, total, hasCursor }) {
   const ticks = Array.from({ length: Math.floor((total + lead) / round) - first + 1 }, (_, i) => (first + i) * round);
   const at = isOpen ? end : Math.min(shown, total);
   /** @type {TimelineStep[]} */
-  const detection = lead ? [{ ...timeline.Steps[0], Phase: 'Detect', Name: timeline.FailedName, Text: 'Last contact, until the recovery begins', State: 'past', BeginMs: -lead, EndMs: 0, Error: '' }] : [];
+  const detection = lead ? [{ InstanceKey: { Hostname: '', Port: 0 }, Phase: 'Detect', Name: timeline.FailedName, Text: 'Last contact, until the recovery begins', State: 'past', BeginMs: -lead, EndMs: 0, Error: '' }] : [];
   let phase = '';
   return html`<div class="chart" role="list"><div class="axis" aria-hidden="true"><span></span><span></span><span class="track">
       ${begin !== null && begin < at && html`<b class="gap" style=${{ '--x': part(begin), '--w': `${(share(at) - share(begin)) * 100}%` }}></b>`}

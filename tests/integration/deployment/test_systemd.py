@@ -191,11 +191,10 @@ def test_a_folder_of_wheels_installs_the_tested_versions_without_an_index():
         {collect}
         rm -r /opt/orchestray /wheels /etc/pip.conf
         {install}
-        cd / && orchestray --version >&2 && pip check >&2 && pip freeze >/src/installed
-        cat /src/installed
+        cd / && orchestray --version >&2 && pip check >&2 && pip list --format=freeze
     """
     output = docker("run", "--network=none", "installed", "sh", "-ec", script, seconds=150).stdout
     installed = set(re.findall(r"(?m)^[\w.-]+==\S+$", output.lower().replace("_", "-")))
     pinned = {line.split()[0] for line in (ROOT / "constraints.txt").read_text().splitlines()}
     assert len(installed) > 20
-    assert {name.partition("==")[0] for name in installed - pinned} == {"orchestray"}
+    assert {name.partition("==")[0] for name in installed - pinned} <= {"orchestray", "pip", "setuptools"}

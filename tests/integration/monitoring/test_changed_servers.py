@@ -206,7 +206,7 @@ async def test_enabled_semi_sync_is_reported_by_the_first_check_of_a_burst(
         with mock.patch("services.mysql.watcher.BURST_SECONDS", (0.0, 600.0, 600.0)):
             mariadb_server.execute("SET GLOBAL rpl_semi_sync_master_enabled = ON")
             watcher.check_now(burst=True)
-            await wait_until_async(lambda: polls.seen[-1][1].instance.semi_sync_master_enabled)
+            await wait_until_async(lambda: polls.seen[-1][1].semi_sync_master_enabled)
     finally:
         mariadb_server.execute("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
         await watcher.stop()

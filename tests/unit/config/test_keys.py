@@ -32,6 +32,8 @@ SECRETS = {
     "RaftSecondSecret",
 }
 OWN_DEFAULTS = {
+    "MySQLTopologySSLVerifyHostname": False,
+    "MySQLOrchestratorSSLVerifyHostname": False,
     "InstanceHeartbeatMilliseconds": 500,
     "FailureHoldDownMilliseconds": 0,
     "FailureHoldDownMillisecondsByCluster": FrozenMap(),
