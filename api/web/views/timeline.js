@@ -69,7 +69,7 @@ function Chart({ timeline, shown, total, hasCursor }) {
       phase = step.Phase;
       return html`<${Row} key=${i} step=${step} isFirst=${isFirst} shown=${shown} share=${share} />`;
     })}
-    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${share(at) > 0.82 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${share(at) > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writable' : 'now'}</span></i></span></div>`}</div>`;
+    ${begin !== null && (isOpen || hasCursor) && html`<div class="moment" aria-hidden="true"><span class="track"><i class=${`${isOpen ? 'opened' : 'cursor'}${share(at) > 0.91 ? ' late' : ''}`} style=${{ '--x': part(at) }}>${share(at) > 0.12 && html`<b>no writes</b>`}<span>${isOpen ? 'writable' : 'now'}</span></i></span></div>`}</div>`;
 }
 
 /** @param {{ step: TimelineStep, isFirst: boolean, shown: number, share: (ms: number) => number }} props */
