@@ -19,6 +19,7 @@ from services.model.cluster import Cluster
 from services.model.escaping import one_line
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.plurals import name_list
 from services.monitoring.inventory import Inventory
 from services.mysql.catalog import read_catalog
 from services.mysql.errors import MySQLError
@@ -79,7 +80,7 @@ def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, 
     else:
         inventory = asyncio.run(survey(replace(settings, ObserveOnly=True), seeds))
         warnings += access_warnings(inventory, settings, time.monotonic())
-        warnings += _unverified_names(settings)
+        warnings += _unverified_names(inventory, settings)
         clusters = list(_cluster_reports(inventory, settings))
         if not clusters:
             errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
@@ -87,7 +88,14 @@ def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, 
     return {"CountProblems": problems, "Errors": errors, "Warnings": warnings, "Clusters": clusters}
 
 
-def _unverified_names(settings: Settings) -> Iterator[str]:
+def _unverified_names(inventory: Inventory, settings: Settings) -> Iterator[str]:
+    polled = (server for server in inventory.instances.values() if server.seen_at)
+    plain = sorted(server.key for server in polled if not server.is_polled_over_tls)
+    if settings.MySQLTopologySSLVerifyHostname and plain:
+        yield (
+            f"MySQLTopologySSLVerifyHostname: has no effect on {name_list(plain)}, because the connection "
+            "does not use TLS; set MySQLTopologyUseMutualTLS to true"
+        )
     for prefix in ("MySQLTopologySSL", *(() if settings.uses_sqlite else ("MySQLOrchestratorSSL",))):
         is_settled = getattr(settings, f"{prefix}SkipVerify") or getattr(settings, f"{prefix}VerifyHostname")
         if getattr(settings, f"{prefix}CAFile") and not is_settled:

@@ -52,14 +52,13 @@ def run(argv: Sequence[str]) -> int:
         arguments = _parse(argv)
     except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
-    manager = ServiceManager()
     try:
-        return _Supervisor(arguments, manager).run()
+        return _Supervisor(arguments).run()
     except _StoppedError:
         return 0
     except (ConfigurationError, PreflightError, HeadFailedError, NoFreePortError, SandboxError) as error:
         print(f"orchestray: {error}", file=sys.stderr)
-        return manager.bad_configuration_status if isinstance(error, ConfigurationError) else 1
+        return 1
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -99,8 +98,8 @@ class _StoppedError(BaseException):
 
 
 class _Supervisor:
-    def __init__(self, arguments: argparse.Namespace, manager: ServiceManager) -> None:
-        self._manager = manager
+    def __init__(self, arguments: argparse.Namespace) -> None:
+        self._manager = ServiceManager()
         self._arguments = arguments
         self._stop = threading.Event()
         self._hangup = threading.Event()
@@ -175,8 +174,7 @@ class _Supervisor:
     def _notify_ready(self) -> None:
         """Report the start to systemd. ``orchestray up`` has returned, so the gateway is listening."""
         try:
-            if self._manager.is_waiting:
-                self._manager.notify_ready()
+            self._manager.notify_ready()
         except OSError as error:
             self._output.say(f"systemd could not be told that the node is ready: {error}")
 

@@ -7,9 +7,6 @@ import socket
 
 __all__ = ["ServiceManager"]
 
-_BAD_CONFIGURATION = 78
-"""EX_CONFIG, after which the unit is not restarted."""
-
 
 class ServiceManager:
     """Does nothing unless the service manager has set ``NOTIFY_SOCKET``, which no child process inherits."""
@@ -17,16 +14,10 @@ class ServiceManager:
     def __init__(self) -> None:
         self._address = os.environ.pop("NOTIFY_SOCKET", "")
 
-    @property
-    def is_waiting(self) -> bool:
-        return bool(self._address)
-
-    @property
-    def bad_configuration_status(self) -> int:
-        return _BAD_CONFIGURATION if self._address else 1
-
     def notify_ready(self) -> None:
-        """Raises OSError."""
+        """Report that the start is complete. Raises OSError."""
+        if not self._address:
+            return
         address = f"\0{self._address[1:]}" if self._address.startswith("@") else self._address
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
             channel.settimeout(5.0)

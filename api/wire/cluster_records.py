@@ -76,7 +76,7 @@ def record_to_wire(view: RecordView, names: ShortNames) -> RecordedCluster:
         "GtidSet": ",".join(dict.fromkeys("".join(record.gtid_set.split()).split(","))),
         "RequiredGtids": record.required_gtids,
         "Members": [
-            _member_to_wire(member, names) for member in record.members if member.key != record.master
+            _member_to_wire(member, view, names) for member in record.members if member.key != record.master
         ],
         "Differences": [
             {"InstanceKey": key_to_wire(difference.server), "Message": difference.text}
@@ -89,14 +89,14 @@ def record_to_wire(view: RecordView, names: ShortNames) -> RecordedCluster:
     }
 
 
-def _member_to_wire(member: Member, names: ShortNames) -> RecordedMember:
+def _member_to_wire(member: Member, view: RecordView, names: ShortNames) -> RecordedMember:
     return {
         "InstanceKey": key_to_wire(member.key),
         "Name": names(member.key),
         "Role": member.role.value,
         "State": member.state.value,
         "Place": member.baseline.place.value,
-        "Summary": summarize_member(member),
+        "Summary": "not reached yet" if member.key in view.unpolled else summarize_member(member),
         "ServerUUID": member.baseline.server_uuid,
         "IsWritable": member.baseline.is_writable,
         "ExtraGtids": member.baseline.extra_gtids,

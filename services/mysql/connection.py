@@ -27,7 +27,13 @@ from pymysql.cursors import DictCursor
 from services.host import round_trips
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
-from services.mysql.errors import ConnectError, LostError, StatementError, connect_outcome
+from services.mysql.errors import (
+    CERTIFICATE_REFUSED,
+    ConnectError,
+    LostError,
+    StatementError,
+    connect_outcome,
+)
 from services.mysql.exchange import Exchange, NoReplyError
 from services.mysql.last_addresses import LastAddress, last_address
 from services.mysql.login import Login, TlsFiles, tls_context
@@ -171,7 +177,7 @@ class Connection:
                 if error.errno != _ACCESS_DENIED:
                     raise
                 # The server did respond, so report the first error.
-                more = f"; with TLS: {with_tls.text}" if "certificate verify failed" in with_tls.text else ""
+                more = f"; with TLS: {with_tls.text}" if CERTIFICATE_REFUSED in with_tls.text else ""
                 raise ConnectError(key, error.outcome, error.text + more, error.errno) from None
         if round_trips.allowance(1, key.hostname):
             _requires_tls.add(key)

@@ -17,6 +17,7 @@ from services.model.keys import InstanceKey
 from services.mysql.privileges import MYSQL_READS, required_privilege
 
 __all__ = [
+    "CERTIFICATE_REFUSED",
     "ConnectError",
     "LostError",
     "MySQLError",
@@ -26,6 +27,8 @@ __all__ = [
     "secret_statement",
 ]
 
+CERTIFICATE_REFUSED = "certificate verify failed"
+"""OpenSSL's text, which is all that the driver passes on."""
 _DENIED = frozenset({1044, 1045, 1130, 1251, 1698, 1862, 3118, 3159, 4151})
 """Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""
 

@@ -18,6 +18,7 @@ from services.model.watched_backend import backend_warning
 from services.monitoring.cluster_aliases import alias_warnings
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_pace import NOTICEABLE_SLOWDOWN
+from services.mysql.errors import CERTIFICATE_REFUSED
 from services.node.certificates import expiring_certificates
 from services.node.feature_grants import missing_feature_grants
 from services.policies.polling import watch_policy
@@ -113,11 +114,22 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
     )
 
 
+def refused_certificates(inventory: Inventory, _settings: Settings, _now: float) -> Iterator[str]:
+    """Yield one warning for all such servers. They look dead, although they may be up and writable."""
+    known = inventory.instances.values()
+    if refused := sorted(server.key for server in known if CERTIFICATE_REFUSED in server.last_check_error):
+        yield (
+            f"the TLS certificate of {name_list(refused)} is refused, so these servers may be up but can be "
+            "neither monitored nor fenced: renew the certificate, or correct MySQLTopologySSLCAFile"
+        )
+
+
 CHECKS: tuple[Check, ...] = (
     _warn_observe_only,
     unpolled_servers,
     slow_polls,
     refused_logins,
+    refused_certificates,
     missing_feature_grants,
     alias_warnings,
     access_warnings,

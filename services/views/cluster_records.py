@@ -9,6 +9,8 @@ from services.cluster_record.lost_data import records_of
 from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterRecord, Member, MemberState, Place, Role
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import Objection, WriteReason, write_gate
+from services.model.keys import InstanceKey
+from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 
 __all__ = ["RecordView", "summarize_member", "view_record"]
@@ -20,6 +22,8 @@ class RecordView:
     record: ClusterRecord = NO_CLUSTER_RECORD
     differences: tuple[Difference, ...] = ()
     objections: tuple[Objection, ...] = ()
+    unpolled: frozenset[InstanceKey] = frozenset()
+    """The members of which only the address is known, as after a restore of the store."""
 
 
 def view_record(cluster: Cluster, topology: Topology) -> RecordView:
@@ -32,7 +36,9 @@ def view_record(cluster: Cluster, topology: Topology) -> RecordView:
     record = records[-1]
     is_closed = root.is_last_check_valid and root.read_only
     objections = write_gate(WriteReason.REQUEST, root, root, servers.values()).objections if is_closed else ()
-    return RecordView(cluster, record, tuple(find_differences(record, servers)), objections)
+    known = (topology.instances.get(member.key) for member in record.members)
+    unpolled = frozenset(server.key for server in known if server is not None and was_never_polled(server))
+    return RecordView(cluster, record, tuple(find_differences(record, servers)), objections, unpolled)
 
 
 def summarize_member(member: Member) -> str:

@@ -71,6 +71,7 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
     caveats = rehearsal.caveats if rehearsal is not None else ()
     return [
+        *_read_only_notes(outlook.supposed.master),
         *delays,
         *caveats,
         *_fitness_notes(outlook, replicas),
@@ -78,6 +79,19 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
         *_replication_account_notes(replicas),
         *_reader_notes(outlook.supposed.cluster, topology),
     ]
+
+
+def _read_only_notes(master: Instance | None) -> Iterator[str]:
+    if (
+        master is not None
+        and master.is_last_check_valid
+        and master.read_only
+        and not master.external_channels
+    ):
+        yield (
+            f"the master {master.key} is read-only, so applications cannot write. Unless that is intended, "
+            f"start a node and run `orchestray -c set-writeable -i {master.key}`"
+        )
 
 
 def _fitness_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:

@@ -87,6 +87,8 @@ class Api:
                     raise self._unknown_outcome_error(path, str(error)) from error
                 if advice := error.tls_advice:
                     break
+                if isinstance(error.__cause__, ConnectionResetError) and self.url.startswith("http:"):
+                    advice = ". It closed the connection: if it has UseSSL, use https://"
             else:
                 if status == http.HTTPStatus.UNAUTHORIZED:
                     raise _access_denied_error(self.url)
@@ -136,7 +138,7 @@ class Api:
         try:
             return _fetch(f"{self.url}/{path}", self.headers, LEADER_CHECK_SECONDS)[0]
         except _NoReplyError as error:
-            if error.tls_advice:
+            if error.tls_advice and path == "leader-check":  # the first of several checks
                 sys.stderr.write(f"Skipping {mask_credentials(self.url)}{error.tls_advice}\n")
             return 0
 

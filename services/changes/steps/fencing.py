@@ -186,7 +186,7 @@ async def read_only_warnings(session: FencedSession) -> tuple[str, ...]:
     try:
         rows = await accounts_bypassing_read_only(session)
     except StatementError as error:
-        text = "the accounts that bypass read_only are unknown: grant SELECT ON mysql.*"
+        text = "the accounts that bypass read_only are unknown (to list them, grant SELECT ON mysql.*)"
         return (f"{text}: {error.text}",)
     accounts = [str(row["account"]) for row in rows if str(row["account"]).replace("'", "") != row["ours"]]
     if not accounts:

@@ -90,3 +90,17 @@ def test_the_health_command_passes_every_kind_of_access_control(
     wait_until(lambda: orchestray(*command, "--ready").stdout == "ready\n", 20, lambda: node.log_text)
     assert orchestray(*command).stdout == "alive\n"
     assert _https_status(node, "health/live", authority.file) == (200 if method == "basic" else 401)
+
+
+def test_the_client_names_the_fix_for_an_unknown_ca_and_for_a_url_without_tls(
+    tmp_path: Path, make_node: Callable[..., Node]
+) -> None:
+    authority = Authority(tmp_path / "ca")
+    own = authority.files("127.0.0.1")
+    node = make_node(
+        {"UseSSL": True, "SSLCertFile": str(own.certificate), "SSLPrivateKeyFile": str(own.key)}
+    ).start()
+    command = ("-c", "clusters", "-U", f"https://127.0.0.1:{node.port}")
+    assert "set SSL_CERT_FILE" in orchestray(*command).stderr
+    assert orchestray(*command, environment={"SSL_CERT_FILE": str(authority.file)}).returncode == 0
+    assert "use https://" in orchestray("-c", "clusters", "-U", node.url).stderr

@@ -138,8 +138,10 @@ def test_a_bad_configuration_fails_the_start_and_a_missing_leader_does_not():
     machine.configure(InstancePollSeconds="5")
     machine.sh("cp deploy/systemd/orchestray.service /etc/systemd/system")
     assert not machine.succeeds("systemctl start orchestray")
-    assert (machine.property("ActiveState"), machine.property("NRestarts")) == ("failed", "0")
     machine.until("journalctl -u orchestray | grep InstancePollSeconds")
+    machine.configure()
+    machine.until("systemctl is-active orchestray")  # a file may only be late, so the start is repeated
+    machine.sh("systemctl stop orchestray && rm -r /var/lib/orchestray")
 
     members = [f"127.0.0.1:{port}" for port in (10008, 10009, 10010)]
     machine.configure(

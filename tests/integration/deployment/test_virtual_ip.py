@@ -124,6 +124,9 @@ def test_the_address_follows_the_master_and_stays_while_no_leader_answers(server
         wait_until(lambda: status_of(f"{second.url}/health/leader") == 200, 30)
         second.stop()
         site.assert_holders_stay(master)
+        master.pause()  # for longer than the check's timeout
+        site.assert_holders_stay(master)
+        master.resume()
         master.execute("SET GLOBAL read_only = ON")
         site.wait_holders()
         master.execute("SET GLOBAL read_only = OFF")
@@ -137,3 +140,6 @@ def test_the_address_follows_the_master_and_stays_while_no_leader_answers(server
         set_connected(master.host, site.hosts, is_connected=True)
         site.wait_holders(successor)
         site.assert_holders_stay(successor)
+        second.stop()
+        successor.kill()
+        site.wait_holders()

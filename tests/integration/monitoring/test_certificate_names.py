@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 
@@ -11,6 +12,8 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
 from services.mysql.errors import ConnectError
 from services.mysql.last_addresses import LastAddress, remember_address
+from services.node.health_warnings import collect_warnings
+from services.node.survey import survey
 from services.policies.logins import login
 from services.store.backend import backend_of
 from services.store.errors import StoreError
@@ -78,6 +81,15 @@ async def test_a_certificate_of_another_host_is_refused_on_request_and_otherwise
         await Connection.open(server.key, login(settings), timeout=20)
     with pytest.raises(StoreError, match="not valid for"):
         await Store.open(backend_of(settings))
+
+    inventory = await survey(settings, [server.key])
+    assert f"certificate of {server.key} is refused" in str(
+        collect_warnings(inventory, settings, time.monotonic())
+    )
+    mixed = tmp_path / "mixed.json"
+    mixed.write_text('{"MySQLTopologyUseMutualTLS": false}')
+    report = orchestray("check", "--config", str(strict), "--config", str(mixed), str(server.key)).stdout
+    assert f"has no effect on {server.key}" in report
 
     # While its name does not resolve, a server is reached at its last address, and still has that name.
     named = InstanceKey(NAME, server.port)

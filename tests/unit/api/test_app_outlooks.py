@@ -195,3 +195,13 @@ async def test_a_recovery_is_explained_and_replayed(recoverable: MemoryNode, htt
     assert "unreachable: refused" in text
     assert "Replay: same decision, same steps." in list(outlook_printers.replay(found))
     assert (await http.get("/api/v2/recoveries/none")).status_code == 500
+
+
+async def test_a_member_of_which_only_the_address_is_known_is_not_called_writable(
+    http: httpx.AsyncClient, node: MemoryNode
+) -> None:
+    site = Site()
+    unpolled = Instance(key=site["a"].key)
+    node.set_instances({**site.topology.instances, unpolled.key: unpolled}.values())
+    found = await get_validated(http, f"v2/clusters/{site['m'].key}/record")
+    assert f"  {unpolled.key} not reached yet" in list(outlook_printers.cluster_record(found))
