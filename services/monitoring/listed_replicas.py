@@ -22,7 +22,13 @@ class ListedReplicas:
         self._pauses: dict[InstanceKey, float] = {}
 
     def next_pause(self, key: InstanceKey) -> float:
-        """Return when to try a supposed reader again. It is soon at first: it may be a restarting replica."""
+        """Return when to try a supposed reader again. A recorded member is probably only restarting.
+
+        It can be unpolled after a restore of the store.
+        """
+        sources = (self._known.all.get(source) for source in self._known.topology.listing(key))
+        if not any(source and source.cluster_record.member(key) for source in sources):
+            return _LONGEST_PAUSE_SECONDS
         pause = min(2 * self._pauses.get(key, _FIRST_PAUSE_SECONDS / 2), _LONGEST_PAUSE_SECONDS)
         self._pauses[key] = pause
         return pause

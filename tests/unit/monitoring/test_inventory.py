@@ -47,7 +47,7 @@ def test_filters_exclude_servers_even_if_they_are_added_explicitly() -> None:
 def test_a_listed_replica_that_refuses_connections_is_dropped_as_a_binlog_reader() -> None:
     inventory = inventory_with(replica())
     changes = inventory.observe([failed(MASTER), failed(LEAF)], now=2.0, utc=UTC)
-    inventory.observe([replica()], now=11.0, utc=UTC)
+    inventory.observe([replica()], now=60.0, utc=UTC)
     assert (changes.dropped, set(inventory.instances)) == ({LEAF}, {MASTER, REPLICA})
 
     inventory = inventory_with(replica())
@@ -55,9 +55,9 @@ def test_a_listed_replica_that_refuses_connections_is_dropped_as_a_binlog_reader
     assert LEAF in inventory.instances
 
 
-def test_a_supposed_reader_is_tried_again_soon_and_then_less_often() -> None:
-    """It may be a replica that was restarting when it was first listed."""
+def test_a_recorded_member_that_was_taken_for_a_reader_is_tried_again_soon_and_then_less_often() -> None:
     inventory, tried = inventory_with(replica()), []
+    inventory.cluster_records.adopt("c", ClusterRecord(master=REPLICA, members=(Member(key=LEAF),)))
     for now in map(float, range(2, 1000)):
         inventory.read([], now=now, utc=UTC)
         inventory.observe([replica()], now=now, utc=UTC)
