@@ -256,7 +256,8 @@ def _chain(server: Instance, servers: Servers) -> list[Instance]:
     """Return the server and its sources, nearest first. A ring ends before it would repeat."""
     chain = {server.key: server}
     while server.master_key in servers and server.master_key not in chain:
-        server = chain[server.master_key] = servers[server.master_key]
+        server = servers[server.master_key]
+        chain[server.key] = server
     return list(chain.values())
 
 
