@@ -55,14 +55,14 @@ class AnalysisCode(str, Enum):
     Action: None: it is corrected automatically."""
     MASTER_SINGLE_REPLICA_NOT_REPLICATING = "MasterSingleReplicaNotReplicating"
     """The master's only replica is not replicating.
-    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run `start-
-    replica`."""
+    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run
+    `start-replica`."""
     MASTER_SINGLE_REPLICA_DEAD = "MasterSingleReplicaDead"
     """The master's only replica is unreachable. Action: Start it: no failover is possible meanwhile."""
     ALL_MASTER_REPLICAS_NOT_REPLICATING = "AllMasterReplicasNotReplicating"
     """The master is up, but no replica is replicating.
-    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run `start-
-    replica`."""
+    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run
+    `start-replica`."""
     ALL_MASTER_REPLICAS_NOT_REPLICATING_OR_DEAD = "AllMasterReplicasNotReplicatingOrDead"
     """The master is up, but each replica is unreachable or not replicating.
     Action: Start the replicas, and their replication."""
@@ -78,8 +78,8 @@ class AnalysisCode(str, Enum):
     Action: Check the network, the login and the server's load."""
     ALL_CO_MASTER_REPLICAS_NOT_REPLICATING = "AllCoMasterReplicasNotReplicating"
     """A co-master is up, but none of its replicas is replicating.
-    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run `start-
-    replica`."""
+    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run
+    `start-replica`."""
 
     DEAD_INTERMEDIATE_MASTER_WITH_SINGLE_REPLICA_FAILING_TO_CONNECT = (
         "DeadIntermediateMasterWithSingleReplicaFailingToConnect"
@@ -110,8 +110,8 @@ class AnalysisCode(str, Enum):
     Action: Its replicas move under `RecoverIntermediateMasterClusterFilters`; otherwise run `recover`."""
     ALL_INTERMEDIATE_MASTER_REPLICAS_NOT_REPLICATING = "AllIntermediateMasterReplicasNotReplicating"
     """An intermediate master is up, but none of its replicas is replicating.
-    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run `start-
-    replica`."""
+    Action: Read the replicas' `Last_IO_Error` and `Last_SQL_Error`, fix the cause, and run
+    `start-replica`."""
 
     BINLOG_SERVER_FAILING_TO_CONNECT_TO_MASTER = "BinlogServerFailingToConnectToMaster"
     """A binlog server cannot connect to its master.
@@ -188,8 +188,8 @@ class AnalysisCode(str, Enum):
     Action: Run `set-read-only` on one of them, and compare their data."""
     MASTER_LOST_DATA = "MasterLostDataStructureWarning"
     """The master came back with less data than it had.
-    Action: Keep its data with `set-writeable`, or the replicas' with `force-master-failover --accept-
-    loss`."""
+    Action: Keep its data with `set-writeable`, or the replicas' with
+    `force-master-failover --accept-loss`."""
     DUPLICATE_SERVER_ID = "DuplicateServerIdStructureWarning"
     """Several replicas or binary log readers share a `server_id`. Action: Give each its own."""
     EXTERNAL_SOURCE = "ExternalSourceStructureWarning"

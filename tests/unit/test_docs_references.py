@@ -6,13 +6,21 @@ import re
 
 import pytest
 
+from api.cli.client.commands import COMMANDS
 from tests.support.paths import ROOT
-from tests.unit.docs_references import PAGES
+from tests.unit.docs_references import PAGES, findings
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_the_reference_is_current(page) -> None:
     assert page.read_text(encoding="utf-8") == PAGES[page](), "run python -m tests.unit.docs_references"
+
+
+def test_the_commands_that_findings_name_exist_with_their_flags() -> None:
+    named = [words.split() for words in re.findall(r"`([a-z]+-[a-z -]+)`", findings())]
+    assert len(named) > 10
+    for command, *flags in named:
+        assert set(flags) <= {f"--{flag}" for flag in COMMANDS[command].flags}, command
 
 
 def test_the_index_links_every_page() -> None:
