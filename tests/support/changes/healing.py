@@ -307,6 +307,7 @@ class SelfHealingCluster:
                 and recorded == {replica.port for replica in wanted}
                 and self.rehearsal(master)["Loss"]["IsLossless"]
                 and self.semi_sync_replicas() == wanted
+                and self.is_semi_sync_source(master)  # the API can show a suspension 0.25 s late
                 and all(self.source_of(replica) == master.port for replica in wanted)
                 and all(operation["State"] != "running" for operation in self.operations())
             )
