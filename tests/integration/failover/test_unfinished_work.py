@@ -47,9 +47,10 @@ def test_the_old_master_stays_read_only_when_a_replica_promoted_in_place_restart
         new.execute(new.flavour.to_dialect("STOP REPLICA"), "SET GLOBAL read_only = 0")
         commit(new)
         old.start()
-        cluster.until(lambda: f"{new.key} has written" in cluster.findings(old))
+        cluster.until(lambda: f"{new.key} is writable, and may have been promoted" in cluster.findings(old))
         new.restart()
         run_command(cluster, "enable-global-recoveries")
+        cluster.until(lambda: f"{new.key} has written" in cluster.findings(old))
         assert stays_read_only(old)
 
 
