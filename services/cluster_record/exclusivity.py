@@ -161,8 +161,11 @@ def _check_new_writes(
         ):
             continue
         root, has_them = _root_of(author, master, known), not written - transactions_on(author, master)
-        # A replica that stayed read-only, or was writable all along, merely has errant transactions.
-        is_errant = has_them or entry.baseline.is_writable or (reason.is_promotion and not master.read_only)
+        # A replica that stayed read-only, or was writable all along, merely has errant transactions. So does
+        # one that has lost them, unless a promotion and a restore fit into the time that the node was down.
+        is_hidden = author.is_last_check_valid and not master.seen_at
+        was_in_service = reason.is_promotion and not master.read_only and not is_hidden
+        is_errant = has_them or entry.baseline.is_writable or was_in_service
         is_promoted = reason is not WriteReason.ROLLBACK and has_taken_over(author, entry, master)
         # So does a detached one that is loading a dump, although its baseline cannot keep up with that.
         is_loading = entry.is_detached and author.read_only and has_them
