@@ -383,6 +383,7 @@ class ClusterIdentities:
     async def _record_rejoin(self, deposed: DeposedMaster, master: InstanceKey) -> None:
         message = f"{deposed.key} replicates from {master} and is read-only: it is no longer deposed"
         await self._store.clusters.rejoined(deposed.cluster_id, deposed.key)
+        self._promotions += 1  # keeps a read that is in progress from restoring the entry
         self._deposed = tuple(entry for entry in self._deposed if entry != deposed)
         await self._store.audit.add(  # written first, because the event's consumers may read the audit log
             AuditEntry(at=utc_now(), type="deposed", instance=deposed.key, message=message)
@@ -404,6 +405,7 @@ class ClusterIdentities:
             record.id, expected=record.master_key, master=master, at=now
         ):
             return
+        self._promotions += 1
         self._records[record.id] = replace(record, master_key=master, promoted_at=now)
         self._deposed = tuple(
             entry for entry in self._deposed if (entry.cluster_id, entry.key) != (record.id, master)

@@ -68,7 +68,9 @@ def _reader_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) 
     if verdict is None or verdict.state is ReadState.UNREACHABLE:
         return ""
     if verdict.cluster_id != cluster.id:
-        return "down #not in the cluster"
+        # During a change of master, the cluster's id can differ for a moment from the one in the verdicts.
+        is_member = verdict.state is ReadState.SERVING and server.cluster_name == cluster.name
+        return "" if is_member else "down #not in the cluster"
     if verdict.state is not ReadState.SERVING:
         return f"down #{verdict.why}"
     return "up" if server.is_last_check_valid else ""

@@ -142,6 +142,18 @@ async def test_a_master_stays_deposed_until_it_has_been_polled_again(node: Store
     assert await node.deposed() == [OLD]
 
 
+async def test_a_read_of_the_store_that_overlaps_a_rejoin_or_a_switch_does_not_undo_it(
+    node: StoreSyncNode,
+) -> None:
+    await node.start()
+    clusters = node.store_sync.clusters
+    for key, other in ((NEW, OLD), (OLD, NEW)):
+        stored = await clusters.read()
+        await node.observe(master(key), replica(other, of=key))
+        clusters.take_over(stored, report=True)
+        assert not clusters.deposed_keys and node.inventory.identity(CLUSTER).master_key == key
+
+
 async def test_a_manual_change_of_master_is_recorded(node: StoreSyncNode) -> None:
     await node.start()
     await node.observe(replica(NEW, of=OTHER), master(OTHER))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from services.analysis.readers import ReaderTracker
+from services.analysis.readers import ReaderTracker, ReadState, ReadVerdict
 from services.integrations.proxies.haproxy import AgentRequestError, agent_check_response
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.keys import InstanceKey
@@ -51,6 +51,13 @@ def test_the_response_reflects_the_servers_role_and_state(
     line: str, of_master: dict, of_replica: dict, expected: str
 ) -> None:
     assert _response(line, of_master, of_replica) == expected
+
+
+@pytest.mark.parametrize(("key", "expected"), [(R1, ""), (ALONE, "down #not in the cluster")])
+def test_a_reader_keeps_its_state_while_its_verdict_has_another_cluster_id(key, expected) -> None:
+    topology = snapshot((master(M, suggested_cluster_alias="orders"), replica(R1, M), master(ALONE)))
+    readers = {key: ReadVerdict("c-earlier", ReadState.SERVING)}
+    assert agent_check_response(f"reader {key} orders", topology, readers, default_port=3306) == expected
 
 
 @pytest.mark.parametrize(
