@@ -186,11 +186,14 @@ def _new_writes_objection(
     if author.key == holder.key:
         detached = "was detached and " * (root is not None)
         text = f"{holder.key} {detached}has written {format_gtids(written)}, so it"
-    keep = f"if it was, run {_take_over(author if author.is_last_check_valid else holder, master)}"
-    if root is not None:
+    successor = root or author
+    was_restored = successor.is_last_check_valid and written - transactions_on(successor, master)
+    if was_restored or (root is not None and root.is_replica):
+        keep = f"to continue with its data, detach it with {command_for('reset-replica', holder.key)}"
+    elif root is not None:
         keep = _if_promoted(root, master)
-        if root.is_replica or (root.is_last_check_valid and written - transactions_on(root, master)):
-            keep = f"to continue with its data, detach it with {command_for('reset-replica', holder.key)}"
+    else:
+        keep = f"if it was, run {_take_over(author if author.is_last_check_valid else holder, master)}"
     discard = f"to continue without those writes, run {override_command(reason, master)}"
     return Objection(Condition.EXCLUSIVITY, f"{text} may have been promoted by hand", f"{discard}; {keep}")
 

@@ -161,8 +161,8 @@ def test_a_replica_that_was_promoted_and_then_restored_does_not_replace_the_mast
             restore(promoted)
             promoted.start()
 
-        text = wait_for_refusal(cluster, f"{promoted.key} was restored or rebuilt and has written")
-        assert f"(on {holder.key})" in text
+        text = wait_for_refusal(cluster, f"from {promoted.key}, which may have been promoted by hand")
+        assert f"{holder.key} has " in text and f"-c reset-replica -i {holder.key}" in text
         assert stays_read_only(promoted) and rows_of(holder) == rows
 
         run_advised_command(cluster, text, "force-master-failover")
@@ -234,7 +234,7 @@ def test_evidence_of_a_promotion_still_counts_when_the_replica_that_has_it_goes_
             cluster.until(lambda: rows_of(witness) == rows)
             promoted.kill()
             master.start()
-        wait_for_finding(cluster, master, f"{promoted.key} is unreachable and has written")
+        wait_for_finding(cluster, master, f"from {promoted.key}, which may have been promoted by hand")
 
         witness.kill()
 
@@ -242,7 +242,7 @@ def test_evidence_of_a_promotion_still_counts_when_the_replica_that_has_it_goes_
         await_polls(cluster, master)
         assert stays_read_only(master)
         run_advised_command(
-            cluster, wait_for_finding(cluster, master, f"(on {witness.key})"), "set-writeable"
+            cluster, wait_for_finding(cluster, master, f"{witness.key} has "), "set-writeable"
         )
         assert is_writable(master)
 
