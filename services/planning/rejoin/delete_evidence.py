@@ -206,8 +206,11 @@ def gtids_reused_since_restore(
 
 def was_undone(frozen: FrozenCluster, successor: InstanceKey, master_executed: TransactionSet) -> bool:
     """Return whether the current master lacks transactions that a failover's successor had."""
+    # Against the failed master's history, a MariaDB position would imply earlier commits of that master too.
     held = (
-        transactions_on(replica, frozen.failed) for replica in frozen.reachable if replica.key == successor
+        transactions_on(replica, replace(frozen.failed, gtid_binlog_state="", gtid_slave_pos=""))
+        for replica in frozen.reachable
+        if replica.key == successor
     )
     return any(type(gtids) is type(master_executed) and gtids - master_executed for gtids in held)
 

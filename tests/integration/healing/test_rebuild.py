@@ -253,7 +253,7 @@ def test_the_next_leader_waits_for_a_server_that_is_restarting_after_its_clone(m
         cluster.node.wait_for_log("leads with term 2")
         cluster.supervise(target, delay=5)  # longer than all attempts together
         assert wait_for_rebuild_end(cluster)["State"] == "done", cluster.operations("rebuild")
-        assert cluster.source_of(target) == master.port
+        cluster.until(lambda: cluster.source_of(target) == master.port)  # the policy restarts the IO thread
 
 
 @long

@@ -146,6 +146,24 @@ def test_a_restore_of_the_successor_undoes_the_failover(now, is_undone):
     assert was_undone(frozen, new.key, gtids(now)) is is_undone
 
 
+@pytest.mark.parametrize(("received", "is_undone"), [("0-1-2", False), ("0-2-3", True)])
+def test_a_successor_need_not_have_the_old_masters_first_commit_unless_it_received_it(received, is_undone):
+    old = Instance(
+        key=InstanceKey("db2", 3306), server_id=2, version="10.11.8-MariaDB", gtid_binlog_state="0-1-2,0-2-3"
+    )
+    new = replace(
+        old,
+        key=InstanceKey("db3", 3306),
+        server_id=3,
+        using_mariadb_gtid=True,
+        gtid_binlog_state="0-1-2",
+        gtid_slave_pos="0-1-2",
+        gtid_io_pos=received,
+    )
+    frozen = FrozenCluster(cluster_id="c", failed=old, reachable=(new,), unreachable=())
+    assert was_undone(frozen, new.key, gtids("0-1-2")) is is_undone
+
+
 def test_every_condition_has_a_test_case():
     assert {condition for condition, _ in FAULTS} == set(Condition)
 
