@@ -55,9 +55,8 @@ def test_members_are_replaced_and_credentials_rotated_without_restarts(mysqld):
         routine.hand_over(new, asked=next(node for node in raft.nodes if not node.leads))
         status = raft_command(kept, "status")
         assert status.returncode == 0, status
-        assert [line.split()[0] for line in status.stdout.splitlines()[1:]] == sorted(
-            map(member_of, raft.nodes)
-        )
+        listed = [line.split()[0] for line in status.stdout.splitlines()[1:]]
+        assert listed == sorted(map(member_of, raft.nodes)), status.stdout
 
         raft.kill(new)
         fail_over(routine, raft.topology)
