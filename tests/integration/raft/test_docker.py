@@ -129,6 +129,7 @@ def setup() -> Iterator[Setup]:
             own = folder / str(number)
             own.mkdir()
             changed = {**settings, "RaftNodes": addresses, "RaftAdvertise": address}
+            changed |= dict.fromkeys(("AuthenticationMethod", "HTTPAuthUser", "HTTPAuthPassword"), "")
             (own / "orchestray.conf.json").write_text(json.dumps(changed))
             container = client.containers.create(
                 _IMAGE,
