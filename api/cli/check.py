@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +23,10 @@ from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.monitoring.inventory import Inventory
 from services.mysql.catalog import read_catalog
+from services.mysql.connection import Connection
+from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
+from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.node.health_warnings import access_warnings
 from services.node.setup_survey import SetupPlan, read_setup_plan
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
@@ -41,6 +45,7 @@ from services.views.words import pluralize
 
 __all__ = ["run"]
 
+_READ_SECONDS = 5.0
 _NO_SEEDS = 'no servers to check: set "DiscoverySeeds": ["db1:3306"], or pass a server on the command line'
 
 
@@ -128,6 +133,10 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
             effective = settings_for(settings, cluster.name, cluster.alias)
             plan = asyncio.run(read_setup_plan(master, topology.instances_of(cluster), effective))
         gaps += _setup_issues(plan)
+        exempt = asyncio.run(_exempt_accounts(master, settings))
+        if exempt.unexpected:
+            risk = f"{exempt.message}, also on a replica or a replaced master, where those writes are lost"
+            gaps.append(ReadinessIssue(risk, exempt.fixes))
         if _promises_no_loss(outlook) and any(risk.loses_writes for risk in plan.risks):
             summary["Summary"] = (
                 f"{outlook.successor} would take over, but a restart can lose acknowledged writes"
@@ -143,6 +152,7 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
             "Notes": [
                 *readiness_notes(outlook, topology),
                 *plan.notes,
+                *([exempt.warning[0].upper() + exempt.warning[1:]] if exempt.missing_grant else []),
                 *_missing_key_notes(cluster, master, settings),
                 *asyncio.run(_rebuild_notes(cluster, master, settings)),
             ],
@@ -190,6 +200,17 @@ def _missing_key_notes(cluster: Cluster, master: Instance | None, settings: Sett
             "Rebuilds will be refused, because this version has no CLONE: set RebuildProcesses "
             "(docs/operate/rebuild.md)"
         )
+
+
+async def _exempt_accounts(master: Instance | None, settings: Settings) -> ExemptAccounts:
+    if master is None or not master.is_last_check_valid or not master.is_mariadb or master.in_group:
+        return ExemptAccounts()
+    try:
+        async with await Connection.open(master.key, login(settings), timeout=_READ_SECONDS) as connection:
+            query = partial(connection.query, timeout=_READ_SECONDS)
+            return await read_exempt_accounts(dialect_for(master.version), query)
+    except MySQLError:
+        return ExemptAccounts()
 
 
 async def _rebuild_notes(cluster: Cluster, master: Instance | None, settings: Settings) -> list[str]:

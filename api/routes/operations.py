@@ -256,7 +256,9 @@ async def rebuild(call: ToCall) -> Response:
 def _takeover_reply(call: Call, request: OperationRequest, result: OperationResult) -> Response:
     assert result.recovery is not None
     message = f"{request.name}: {result.plan.successor} replaced {request.key}{_warning_suffix(result)}"
-    has_failed = result.plan.successor in dict(result.failures)
+    if result.error:
+        message = f"{request.name}: {result.plan.successor} replaced {request.key}, but {result.error}"
+    has_failed = result.error or result.plan.successor in dict(result.failures)
     return (call.error if has_failed else call.ok)(message, recovery_to_wire(result.recovery))
 
 
@@ -269,7 +271,7 @@ async def _run_takeover(call: Call, name: str, cluster: Cluster) -> Response:
         key=cluster.master_key,
         other=designated,
         argument=END_TRANSACTIONS if call.flag(END_TRANSACTIONS) else "",
-        force=kind_of(name).is_forced_takeover and call.flag(ACCEPT_LOSS),
+        force=call.flag(ACCEPT_LOSS if kind_of(name).is_forced_takeover else "force"),
         by=call.owner,
     )
     return await _run_operation(call, request, _takeover_reply)
@@ -290,10 +292,15 @@ _PATH_SUFFIXES = {"force-master-failover": ("",), "force-master-takeover": (_DES
 """Path suffixes for takeovers that forbid or require a designated replica. For the others it is optional."""
 _KILL_PARAM = {END_TRANSACTIONS: Parameter("true: kill the connections that block the takeover")}
 _LOSS_PARAM = {ACCEPT_LOSS: Parameter("true: fail over a dead master even if transactions are lost")}
+_UNLOCKED_PARAM = {"force": Parameter("true: proceed even if the old master cannot be kept from committing")}
 for _name in sorted(TAKEOVERS):
     for _handler, _path in zip(_takeover_handlers(_name), (":hint", _ONE), strict=True):
         _handler.__doc__ = "Promote a replica to replace the current master."
         _paths = tuple(f"{_name}/{_path}{suffix}" for suffix in _PATH_SUFFIXES.get(_name, ("", _DESIGNATED)))
         _type = Union[TopologyRecovery, Plan]  # noqa: UP007
-        _query = {**_DRY_RUN, **_KILL_PARAM, **(_LOSS_PARAM if kind_of(_name).is_forced_takeover else {})}
+        _query = {
+            **_DRY_RUN,
+            **_KILL_PARAM,
+            **(_LOSS_PARAM if kind_of(_name).is_forced_takeover else _UNLOCKED_PARAM),
+        }
         route(changes, *_paths, reply=Enveloped(_type), query=_query)(_handler)

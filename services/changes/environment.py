@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from services.changes.clients import WITHOUT_PROXY, Clients
+from services.changes.commit_locks import CommitLock, CommitLocks
 from services.changes.journal.recovery_record import RecoveryRecord
 from services.changes.journal.saved_state import BEFORE_KIND, state_to_json
 from services.changes.sessions import Sessions
@@ -153,6 +154,8 @@ class ChangeState:
     """Why applications cannot write to a new master although it is writable, or "" if they can."""
     reopened: set[InstanceKey] = field(default_factory=set)
     """The successors that were made writable although the old master was read-only."""
+    commit_lock: CommitLock | None = None
+    """The lock on the old master of a takeover. The caller of the change ends it after the post hooks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -168,6 +171,7 @@ class Environment:
     utc_now: Callable[[], str]
     hooks: StepHooks | None = None
     clients: Clients = WITHOUT_PROXY
+    commit_locks: CommitLocks = field(default_factory=CommitLocks)
     cluster_id: str = ""
     supervisor: Supervisor = field(default_factory=Supervisor)
     timing: Timing = field(default_factory=Timing)

@@ -9,6 +9,7 @@ from typing import NoReturn, cast
 
 from services.changes.change import ChangeObserver
 from services.changes.clients import Clients
+from services.changes.commit_locks import CommitLocks
 from services.changes.environment import ClusterStore, Environment, Journal
 from services.changes.sessions import Sessions
 from services.changes.step_errors import RecoveryInterruptedError
@@ -146,6 +147,7 @@ class Environments:
     store: Store
     observer: ChangeObserver
     clients: Clients
+    commit_locks: CommitLocks
 
     def of(
         self,
@@ -180,6 +182,7 @@ class Environments:
                 executed=executed,
             ),
             clients=self.clients,
+            commit_locks=self.commit_locks,
             cluster_id=entry.cluster_id,
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,
             waits=WaitReporter(report_wait),

@@ -36,6 +36,8 @@ _RETRIED_AFTER_DISCONNECT = frozenset(StepKind) - {StepKind.OPEN} - NOT_REPEATED
 
 _RETRIED_AT_THE_END = frozenset({StepKind.FORGET_SOURCE, StepKind.ATTACH_EXTERNAL})
 """A new master often stalls when its clients arrive, and nothing else would correct its channels later."""
+_NEED_COMMITS = frozenset({StepKind.DRAIN, StepKind.COVER, StepKind.OPEN})
+"""The steps of a promotion for which a takeover's lock on the server must be released."""
 _MAX_REPORTED_STEPS = 5
 
 
@@ -104,6 +106,8 @@ class Executor:
 
     async def _run_action(self, step: Step) -> None:
         action = ALL_ACTIONS[step.kind]
+        if step.kind in _NEED_COMMITS:
+            await self._env.commit_locks.release(step.instance)
         try:
             await action(step, self._env)
         except LostError:

@@ -277,6 +277,11 @@ class RecoveryHooks:
         self._running[uid] = task
         task.add_done_callback(lambda _: self._running.pop(uid, None))
 
+    async def wait_for(self, recovery_uid: str) -> None:
+        """Wait until a recovery's post hooks have ended. Each has a timeout."""
+        if (task := self._running.get(recovery_uid)) is not None:
+            await asyncio.wait({task})
+
     async def _run_post_hooks(
         self, recovery: Recovery, facts: HookContext, term: int, note: Report, ended: asyncio.Event | None
     ) -> None:

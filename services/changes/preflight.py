@@ -11,6 +11,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.appliers import check_applier_not_blocked
 from services.changes.steps.blocking_sessions import blocking_sessions
 from services.changes.steps.external_channels import check_can_move
+from services.changes.steps.fencing import exempt_accounts_on
 from services.changes.steps.following import copy_channel
 from services.changes.steps.group_primary import check_not_locked
 from services.changes.steps.moving import check_source_caught_up, wait_until_source_has
@@ -26,7 +27,7 @@ from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.mysql.privileges import SHOW_GRANTS, is_granted, missing_privileges
 from services.planning.plan import Plan, Step
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
-from services.planning.step_options import RejoinOptions, TakeoverOptions
+from services.planning.step_options import RejoinOptions, SwitchOptions, TakeoverOptions
 
 __all__ = ["Forecast", "preflight", "steps_that_may_hang"]
 
@@ -118,7 +119,7 @@ class Forecast:
     failures: dict[Step, str] = field(default_factory=dict)
     """The steps that would fail, with the reasons."""
     notes: tuple[str, ...] = ()
-    """Notes about the checks that could not be performed."""
+    """Notes about risks, and about the checks that could not be performed."""
 
 
 async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> Forecast:
@@ -175,6 +176,8 @@ class _Checks:
             await self._check_account(step)
             if step.kind is StepKind.CHECK_TAKEOVER and self._dry_run:
                 await predict_takeover(step, self._env)
+            elif step.kind is StepKind.SWITCH:
+                await self._check_commit_lock(step)
             elif step.kind is StepKind.SET_GROUP_PRIMARY:
                 await check_not_locked(step, self._env)
             elif step.kind is StepKind.DETACH_EXTERNAL:
@@ -200,6 +203,22 @@ class _Checks:
         if missing := missing_privileges(self._servers[key].version, self._grants[key], abilities):
             hint = _SCHEDULER_HINT if step.kind is StepKind.STOP_SCHEDULER else ""
             raise StepFailedError(step, f"on {key}, orchestray's account lacks {missing}{hint}")
+
+    async def _check_commit_lock(self, step: Step) -> None:
+        """Name the accounts that bypass read_only. Fail if they cannot be kept from writing to the master."""
+        old, options = step.source, step.options_as(SwitchOptions)
+        warning = (await exempt_accounts_on(await self._env.sessions.on(old))).warning
+        if not warning or options.stays_read_only:
+            return
+        self.notes.append(f"on {old}, {warning}")
+        try:
+            await self._require_abilities(step, old, (Ability.RELOAD, Ability.KILL))
+        except StepFailedError as error:
+            risk = f"writes to {old} after the switch cannot be prevented, and would be lost: {error.reason}"
+            if not options.may_stay_unlocked:
+                fix = "or override with --force (?force=true)"
+                raise StepFailedError(step, f"{risk}; {warning}; {fix}") from None
+            self.notes.append(risk)
 
     async def _check_appliers(self, step: Step) -> None:
         server, is_move = self._servers[step.instance], step.kind is StepKind.MOVE

@@ -28,6 +28,7 @@ from services.changes.clients import Clients
 from services.changes.cluster_locks import ClusterLock, ClusterLocks
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
+from services.changes.commit_locks import CommitLocks
 from services.changes.environments import Environments
 from services.changes.errors import ChangeRefusedError
 from services.changes.hooks import RecoveryHooks
@@ -99,7 +100,8 @@ class ChangeRunner:
         )
         self._settings = settings
         self.hostname, self._token = node
-        self._environments = Environments(store, observer, clients)
+        self.commit_locks = CommitLocks()
+        self._environments = Environments(store, observer, clients, self.commit_locks)
         self._active: dict[str, ActiveChange] = {}
         self._changed_at: dict[str, float] = {}  # by cluster id
         self._settled_at = time.monotonic() + _SETTLE_SECONDS
@@ -156,6 +158,7 @@ class ChangeRunner:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks, timeout=2.0)
+        await self.commit_locks.release_all()
         await self.hooks.stop()
 
     def _spawn(self, active: ActiveChange, work: Coroutine[Any, Any, Recovery]) -> ActiveChange:

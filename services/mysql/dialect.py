@@ -38,8 +38,8 @@ class Dialect:
     """Whether ``read_only`` is an enum: OFF, ON, NO_LOCK, or NO_LOCK_NO_ADMIN (blocks privileged users)."""
     executed: str = "@@global.gtid_executed"
     """An SQL expression that returns the server's executed GTIDs as a single string."""
-    accounts_ignoring_read_only: str = ""
-    """A query for the accounts that can write despite ``read_only``, or "" if the server can block all."""
+    privileges_ignoring_read_only: tuple[str, ...] = ()
+    """The privileges that allow writes despite ``set_read_only``."""
     guard: str = "DO"
     """The prefix for an expression whose error must abort later statements. MariaDB's DO ignores errors."""
     channel: str | None = None
@@ -388,10 +388,6 @@ _SETTINGS = {
 }
 _ORACLE_SETTINGS = {**_SETTINGS, "server_uuid": "@@global.server_uuid"}
 _MARIADB_EXECUTED = "CONCAT_WS(',', @@global.gtid_binlog_state, @@global.gtid_slave_pos)"
-_MARIADB_EXEMPT = (
-    "SELECT DISTINCT GRANTEE AS account, CURRENT_USER() AS ours FROM information_schema.USER_PRIVILEGES "
-    "WHERE PRIVILEGE_TYPE IN ('READ_ONLY ADMIN') ORDER BY GRANTEE"
-)
 _OLD_UPDATES = {"log_replica_updates": "@@global.log_slave_updates"}
 _NEW_UPDATES = {"log_replica_updates": "@@global.log_replica_updates"}
 
@@ -427,12 +423,12 @@ _MARIADB_104 = replace(
     settings={**_SETTINGS, **_OLD_UPDATES},
     super_read_only=False,
     executed=_MARIADB_EXECUTED,
-    accounts_ignoring_read_only=_MARIADB_EXEMPT.replace("IN (", "IN ('SUPER', "),  # exempt before 10.11
+    privileges_ignoring_read_only=("READ_ONLY ADMIN", "SUPER"),
     guard="SET @orchestray_guard =",
 )
 _MARIADB_105 = replace(_MARIADB_104, name="MariaDB 10.5", since=(10, 5), replica="REPLICA")
 _MARIADB_1011 = replace(
-    _MARIADB_105, name="MariaDB 10.11", since=(10, 11), accounts_ignoring_read_only=_MARIADB_EXEMPT
+    _MARIADB_105, name="MariaDB 10.11", since=(10, 11), privileges_ignoring_read_only=("READ_ONLY ADMIN",)
 )
 
 _MYSQL_84 = replace(
@@ -448,7 +444,7 @@ _MARIADB_12 = replace(
     since=(12, 0, 1),
     variables=_MARIADB_LEVELS,
     read_only_levels=True,
-    accounts_ignoring_read_only="",
+    privileges_ignoring_read_only=(),
 )
 
 DIALECTS: tuple[Dialect, ...] = (

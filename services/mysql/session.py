@@ -56,6 +56,8 @@ _GUARD_FAILED = 1242  # the guard fails by provoking "Subquery returns more than
 _LOCK_WAIT_SECONDS = 3.0
 """A killed session takes two seconds to exit if it was stopping an IO thread that hangs while connecting."""
 _FENCES = "SET SESSION wait_timeout=1, lock_wait_timeout=1"
+_INDEPENDENT_FENCES = "SET SESSION wait_timeout=4, lock_wait_timeout=1"
+"""Such a session holds back commits, so a brief pause of the leader must not end it."""
 _STATEMENT_SECONDS = 1.5
 _SERVER_TIME = "CAST(SYSDATE(6) AS CHAR) AS server_time"
 
@@ -131,6 +133,24 @@ def _lock_query(mandate: Mandate) -> str:
     )
 
 
+async def _connect_with_lock(
+    key: InstanceKey, login: Login, name: str, fences: str, timeout: float
+) -> PolledServer:
+    connection = await Connection.open(key, login, timeout=timeout)
+    try:
+        rows = await connection.query(
+            f"{fences}; {HELLO}; SELECT GET_LOCK('{name}', 0) AS taken", timeout=timeout
+        )
+        server = PolledServer(connection, rows[1][0])
+    except BaseException:
+        connection.abort()
+        raise
+    if rows[2][0]["taken"] != 1:
+        connection.abort()
+        raise StatementError(key, "an earlier orchestray statement is still waiting on this server")
+    return server
+
+
 class FencedSession:
     """The fenced session of one leadership term on one server. ``close`` releases its locks."""
 
@@ -191,22 +211,28 @@ class FencedSession:
         """Open a session without locks. It disturbs no running change, and its guard blocks all writes."""
         return cls(await PolledServer.connect(key, login, timeout=timeout), mandate, login)
 
+    @classmethod
+    async def open_independent(
+        cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
+    ) -> FencedSession:
+        """Open a session that later changes do not kill. Its guard checks the lease and a lock of its own.
+
+        Raises the same errors as ``open``, and StatementError if the server already has such a session.
+        """
+        _require_lease(mandate, key)
+        _check_may_change(login, key)
+        name = f"{_lock_name(mandate)}:independent"
+        server = await _connect_with_lock(key, login, name, _INDEPENDENT_FENCES, timeout)
+        session = cls(server, mandate, login)
+        session._lock, session._ping_task = name, asyncio.ensure_future(session._keep_alive())
+        return session
+
     async def second_session(self, *, timeout: float = 1.0) -> FencedSession:
         """Open a second session for a statement that may block. It works while this session holds the locks.
 
         Raises the same errors as ``open``, and StatementError if a second session already exists.
         """
-        connection = await Connection.open(self.key, self._login, timeout=timeout)
-        try:
-            lock = f"SELECT GET_LOCK('{self._lock}:beside', 0) AS taken"
-            rows = await connection.query(f"{_FENCES}; {HELLO}; {lock}", timeout=timeout)
-            server = PolledServer(connection, rows[1][0])
-        except BaseException:
-            connection.abort()
-            raise
-        if rows[2][0]["taken"] != 1:
-            connection.abort()
-            raise StatementError(self.key, "an earlier orchestray statement is still waiting on this server")
+        server = await _connect_with_lock(self.key, self._login, f"{self._lock}:beside", _FENCES, timeout)
         holder = self._connection.thread_id
         session = FencedSession(server, self._mandate, self._login, lock_holder=holder)
         session._ping_task = asyncio.ensure_future(session._keep_alive())

@@ -5,7 +5,10 @@ from __future__ import annotations
 import re
 from itertools import pairwise
 
-__all__ = ["is_read"]
+__all__ = ["READ_LOCK_STATES", "is_read"]
+
+READ_LOCK_STATES = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
+"""The states of sessions that wait for a global read lock or a backup lock."""
 
 _TOKEN = re.compile(
     r"""/\*M?!\d*                                   # an executable comment: its content counts

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from services.changes.change import ChangeRun
 from services.changes.cluster_view import ClusterView
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
@@ -26,6 +27,7 @@ from services.planning.step_kinds import StepKind
 from services.policies.polling import login
 from services.policies.recovery import promotion_policy
 from services.recovery.coordinator import Coordinator
+from services.store.errors import StoreError
 
 __all__ = ["OperationService"]
 
@@ -63,14 +65,38 @@ class OperationService:
         elif change.plan.steps:
             unsaved = await self._save_errant(change)
             with suppress(AlreadyDoneError):
-                recovery = await (await self._start_when_unlocked(change, mandate)).result()
+                active = await self._start_when_unlocked(change, mandate)
+                try:
+                    recovery = await active.result()
+                finally:
+                    error = await self._finish_routing(active.run) if active.run is not None else ""
+                if error:
+                    recovery = replace(
+                        recovery, is_successful=False, all_errors=(*recovery.all_errors, error)
+                    )
                 plan = replace(change.plan, warning="; ".join(filter(None, (change.plan.warning, unsaved))))
                 shown = {request.key, *change.plan.servers}
                 instances = tuple(server for server in change.view.instances if server.key in shown)
                 return OperationResult(
-                    plan=plan, recovery=recovery, failures=change.failures, instances=instances
+                    plan=plan, recovery=recovery, failures=change.failures, instances=instances, error=error
                 )
         return OperationResult(plan=change.plan, failures=change.failures)
+
+    async def _finish_routing(self, run: ChangeRun) -> str:
+        """Wait for the post hooks, then unlock the old master. Report and return any writes that it took.
+
+        Callers rely on the hooks having redirected the clients. The cluster is not locked meanwhile.
+        """
+        runner, recovery, lock = self._runner, run.recovery, run.env.state.commit_lock
+        await runner.hooks.wait_for(recovery.uid)
+        if lock is None or not (error := await runner.commit_locks.finish(lock)):
+            return ""
+        runner.observer.event("operation", error, lock.key, recovery.analysis_entry.cluster_name)
+        runner.observer.changed((lock.key,))
+        await run.journal.note(error)
+        with suppress(StoreError):
+            await runner.store.recoveries.fail(recovery.uid, (error,), term=run.env.mandate.term)
+        return error
 
     async def _save_errant(self, change: OperationChange) -> str:
         """Save the errant transactions that a plan hides from later rebuilds. Return a warning on failure."""
@@ -115,4 +141,7 @@ class OperationService:
                 return rehearsal
             if rehearsal.plan.id != request.plan:
                 raise ChangeRefusedError(PLAN_CHANGED)
-        return await replace_dead_master(request, view, self._coordinator)
+        result = await replace_dead_master(request, view, self._coordinator)
+        if result.recovery is not None:
+            await self._runner.hooks.wait_for(result.recovery.uid)
+        return result

@@ -302,8 +302,16 @@ class BlockedOptions(_Flags):
 class SwitchOptions(_Flags):
     stays_read_only: bool = False
     """The cluster is a standby, so the new master is not made writable."""
+    sets_position: bool = False
+    """The old master is a MariaDB server that gets a channel by GTID after it has stopped committing."""
+    may_stay_unlocked: bool = False
+    """Proceed even if privileged accounts cannot be kept from writing to the old master."""
 
-    WORDS: ClassVar = {"stays_read_only": "stays-read-only"}
+    WORDS: ClassVar = {
+        "stays_read_only": "stays-read-only",
+        "sets_position": "sets-position",
+        "may_stay_unlocked": "may-stay-unlocked",
+    }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -145,8 +145,13 @@ def _takeover_impact(
         return f"At least {pluralize(plan.loss, 'transaction')} of {old} will be lost, possibly more.", True
     if plan.loss is not None:
         return f"Transactions held only by {old} or other unreachable servers will be lost.", True
-    if force or kind_of(plan.name).is_forced_takeover:
+    if kind_of(plan.name).is_forced_takeover:
         return f"{old} is set read-only, and client connections that block this are killed.", True
+    if force:
+        return (
+            f"If {old} cannot be locked, what privileged accounts write there after the switch is lost.",
+            True,
+        )
     new = servers.get(plan.successor)
     lag = (new.replication_lag_seconds or 0) if new is not None else 0
     first = f"It has to catch up first: {format_duration(lag)}. " if lag > 1 else ""

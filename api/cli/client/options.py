@@ -122,7 +122,8 @@ Usage: orchestray -c <command> [flags...]
   --end-transactions               kill the connections that block a takeover
   --accept-loss                    fail over or rebuild even if data is lost
   --force                          move or restart a replica even if commits then wait for semi-sync;
-                                   promote a standby even if its source is writable or ahead
+                                   promote a standby even if its source is writable or ahead;
+                                   take over even if the old master cannot be kept from committing
   --confirm                        let a rebuild delete all data on the server
   --uid <uid>                      UID of an operation, as listed by -c operations
   --pattern <regex>                include only the servers that match

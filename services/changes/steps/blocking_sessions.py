@@ -12,7 +12,7 @@ from services.model.backoff import Backoff
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
-from services.mysql.statement_kinds import is_read
+from services.mysql.statement_kinds import READ_LOCK_STATES, is_read
 from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.plan import Step
 from services.planning.step_options import TakeoverOptions
@@ -23,8 +23,6 @@ _STATEMENT_SECONDS = 1
 """A write that has already run this long is expected to outlast the allowed write pause."""
 _TRANSACTION_SECONDS = 10
 """A transaction that has been open this long is too large for a client to retry unnoticed."""
-_BLOCKED_STATES = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
-"""The states of sessions that are themselves blocked by the pending SET read_only."""
 _MAX_LISTED = 5
 _NO_SUCH_THREAD = 1094
 _TRANSACTIONS = (
@@ -97,7 +95,7 @@ async def blocking_sessions(
     return [
         BlockingSession(int(row["Id"]), f"{row['User']}@{row['Host']}", what, row["Command"] == "Killed")
         for row in clients
-        if row["State"] not in _BLOCKED_STATES
+        if row["State"] not in READ_LOCK_STATES  # these are themselves blocked by the pending SET read_only
         and (what := _blocking_activity(row, open_for.get(int(row["Id"])), longer_than))
     ]
 

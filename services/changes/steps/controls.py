@@ -9,7 +9,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import UNREADABLE_CHANNEL
-from services.changes.steps.fencing import fence
+from services.changes.steps.fencing import fence, kill_waiting_writers
 from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.changes.steps.source_names import source_of
@@ -47,7 +47,12 @@ async def _set_semi_sync(session: FencedSession, names: tuple[str, ...], value: 
 @implements(StepKind.SEMI_SYNC_SOURCE_OFF)
 async def semi_sync_source_off(step: Step, env: Environment) -> None:
     """Disable source-side semi-sync, which would make a replica's applier wait for acknowledgements."""
-    await _set_semi_sync(await env.sessions.on(step.instance), _SOURCE_SIDE, 0, step)
+    session = await env.sessions.on(step.instance)
+    is_exposed = not session.dialect.blocks_privileged_writes and not env.commit_locks.is_held(step.instance)
+    if is_exposed and await session.is_read_only():
+        # A privileged client's waiting commit would be confirmed, although the master lacks it.
+        await kill_waiting_writers(session, step=str(step.number))
+    await _set_semi_sync(session, _SOURCE_SIDE, 0, step)
 
 
 @implements(StepKind.SEMI_SYNC_SOURCE_ON)

@@ -19,18 +19,31 @@ names the connection and the missing privilege.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from services.model.instance import Instance
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
-from services.mysql.connection import Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError, advice_for
+from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.mysql.session import FencedSession
+from services.mysql.statement_kinds import READ_LOCK_STATES, is_read
 
-__all__ = ["accounts_bypassing_read_only", "fence", "is_fenced", "kill_client_sessions", "read_only_warnings"]
+__all__ = [
+    "WAITING_COMMITS",
+    "Client",
+    "exempt_accounts_on",
+    "fence",
+    "is_fenced",
+    "kill_client_sessions",
+    "kill_sessions",
+    "kill_waiting_writers",
+    "list_clients",
+    "read_only_warnings",
+]
 
+WAITING_COMMITS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'"
 _MAX_LISTED = 10
 
 _ATTEMPTS = 3
@@ -46,12 +59,15 @@ _SESSIONS = "SHOW PROCESSLIST"
 
 
 @dataclass(frozen=True, slots=True)
-class _Client:
+class Client:
     """A client connection that has not been killed."""
 
     id: int
-    account: str
+    user: str
+    host: str
     is_idle: bool
+    is_writing: bool
+    waits_for_read_lock: bool
 
 
 async def fence(session: FencedSession, *, step: str) -> None:
@@ -99,7 +115,7 @@ async def _could_report_success(session: FencedSession, killed: Collection[int])
 
     Connections opened after the KILL are ignored, because they cannot start a write.
     """
-    left = [client for client in await _clients(session) if client.id in killed]
+    left = [client for client in await list_clients(session) if client.id in killed]
     if session.dialect.mariadb or any(not client.is_idle for client in left):
         return bool(left)
     return bool(left) and not {client.id for client in left}.isdisjoint(await _ids_in_transaction(session))
@@ -110,12 +126,19 @@ async def _ids_in_transaction(session: FencedSession) -> set[int]:
     return {int(row["id"]) for row in rows}
 
 
-async def _clients(session: FencedSession) -> list[_Client]:
-    (ours,) = await session.read("SELECT CONNECTION_ID() AS id, SUBSTRING_INDEX(USER(), '@', 1) AS user")
+async def list_clients(session: FencedSession) -> list[Client]:
+    (ours,), rows = await session.read_all("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user", _SESSIONS)
     spared = {"system user", "event_scheduler", ours["user"]}
     return [
-        _Client(int(row["Id"]), f"{row['User']}@{row['Host']}", row["Command"] == "Sleep")
-        for row in await session.read(_SESSIONS)
+        Client(
+            id=int(row["Id"]),
+            user=str(row["User"]),
+            host=str(row["Host"]),
+            is_idle=row["Command"] == "Sleep",
+            is_writing=bool(row["Info"]) and not is_read(str(row["Info"])),
+            waits_for_read_lock=row["State"] in READ_LOCK_STATES,
+        )
+        for row in rows
         if row["User"] not in spared
         and row["Command"] != "Killed"
         and not str(row["Command"]).startswith("Binlog Dump")
@@ -131,28 +154,34 @@ async def _release_waiting_commits(session: FencedSession, step: str) -> None:
                 raise
 
 
-async def kill_client_sessions(
-    session: FencedSession, *, step: str, users: Collection[str] | None = None
-) -> frozenset[int]:
-    """Kill all client connections, or only those of ``users``, and return their IDs."""
-    ids = frozenset(
-        client.id
-        for client in await _clients(session)
-        if users is None or client.account.partition("@")[0] in users
-    )
-    for thread_id in sorted(ids):
+async def kill_client_sessions(session: FencedSession, *, step: str) -> frozenset[int]:
+    """Kill all client connections, and return their IDs."""
+    clients = await list_clients(session)
+    await kill_sessions(session, clients, step=step)
+    return frozenset(client.id for client in clients)
+
+
+async def kill_sessions(session: FencedSession, clients: Iterable[Client], *, step: str) -> None:
+    for thread_id in sorted(client.id for client in clients):
         try:
             await session.act(f"KILL {thread_id}", step=step)
         except StatementError as error:
             if error.errno not in _IGNORED_KILL_ERRORS:
                 raise
-    return ids
+
+
+async def kill_waiting_writers(session: FencedSession, *, step: str) -> None:
+    """Kill the connections that run a write while a commit waits for a semi-sync replica."""
+    if any(int(row["Value"]) for row in await session.read(WAITING_COMMITS)):
+        writers = [client for client in await list_clients(session) if client.is_writing]
+        await kill_sessions(session, writers, step=step)
 
 
 async def _detailed_error(session: FencedSession, error: StatementError, step: str) -> StatementError:
     """Retry the KILL, and return the error with a list of the connections that survived it."""
     killed = await kill_client_sessions(session, step=step)
-    left = [f"{client.id} ({client.account})" for client in await _clients(session) if client.id in killed]
+    survivors = (client for client in await list_clients(session) if client.id in killed)
+    left = [f"{client.id} ({client.user}@{client.host})" for client in survivors]
     if not left:
         return error
     text = f"{error.text}; connections that cannot be killed: {_abridge(left)} ({advice_for(_KILL_DENIED)})"
@@ -171,24 +200,10 @@ def is_fenced(instance: Instance) -> bool:
     )
 
 
-async def accounts_bypassing_read_only(session: FencedSession) -> list[Row]:
-    """Read the accounts that can write despite ``read_only``. Raise StatementError if access is denied."""
-    statement = session.dialect.accounts_ignoring_read_only
-    if not statement:
-        return []
-    # Without this privilege, the next query silently returns only the account's own grants.
-    await session.read("SELECT 1 AS one FROM mysql.global_priv LIMIT 1")
-    return await session.read(statement)
+async def exempt_accounts_on(session: FencedSession) -> ExemptAccounts:
+    return await read_exempt_accounts(session.dialect, session.read_all)
 
 
 async def read_only_warnings(session: FencedSession) -> tuple[str, ...]:
     """Return a warning about accounts that bypass ``read_only`` on a server without ``super_read_only``."""
-    try:
-        rows = await accounts_bypassing_read_only(session)
-    except StatementError as error:
-        text = "the accounts that bypass read_only are unknown (to list them, grant SELECT ON mysql.*)"
-        return (f"{text}: {error.text}",)
-    accounts = [str(row["account"]) for row in rows if str(row["account"]).replace("'", "") != row["ours"]]
-    if not accounts:
-        return ()
-    return (f"these accounts can write despite read_only: {_abridge(accounts)}",)
+    return tuple(filter(None, [(await exempt_accounts_on(session)).warning]))

@@ -34,7 +34,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, RejoinOptions
 
-__all__ = ["copy_channel", "rejoin"]
+__all__ = ["copy_channel", "rejoin", "set_start_position"]
 
 _BEHIND_BINLOG = 1947
 _POSITION_ATTEMPTS = 50
@@ -111,13 +111,20 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
     if session.dialect.mariadb:
         if await session.is_read_only():
             await _refuse_if_ahead(step, env, session)
-            if not await _has_loaded_position(step, env, session):
-                await _set_replica_position(step, session)
+            if not env.commit_locks.is_held(step.instance):  # otherwise the switch has set it
+                await set_start_position(step, env, session)
         else:
             await wait_until_source_has(
                 step, env, parse_set(session, await _set_replica_position(step, session))
             )
     return session.dialect.by_gtid
+
+
+async def set_start_position(step: Step, env: Environment, session: FencedSession) -> str | None:
+    """Set where a MariaDB server starts to replicate, and return that. Return None if a dump has set it."""
+    if await _has_loaded_position(step, env, session):
+        return None
+    return await _set_replica_position(step, session)
 
 
 async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession) -> None:

@@ -1,8 +1,8 @@
 """Performs the switch of a planned takeover, keeping the write pause as short as possible.
 
 1. Set the old master read-only. This waits for running writes and blocks new ones, so it is cancelled after
-   ``Timing.close`` and retried once. Kill the connections of accounts that bypass read_only, and read the
-   executed position.
+   ``Timing.close`` and retried once. If accounts can bypass read_only, kill their connections and take the
+   lock of ``services.changes.commit_locks``. Read the executed position.
 2. Wait for the new master to reach that position. Move the semi-sync replicas that both masters need.
 3. Make the new master writable, with the old master's semi-sync settings.
 
@@ -16,16 +16,18 @@ is resumed from its journal.
 from __future__ import annotations
 
 import asyncio
-import re
 import time
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
+from services.changes.commit_locks import STATE_QUERY, CommitLock
 from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError, StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import blocking_sessions, format_blockers
-from services.changes.steps.fencing import accounts_bypassing_read_only, kill_client_sessions
+from services.changes.steps.fencing import Client, exempt_accounts_on, kill_sessions, list_clients
+from services.changes.steps.following import set_start_position
 from services.changes.steps.promotion import apply_semi_sync_source, semi_sync_source
 from services.changes.steps.takeover_checks import (
     parse_position,
@@ -36,6 +38,7 @@ from services.changes.steps.takeover_checks import (
 from services.host import round_trips
 from services.model.records.notes import Note, NoteCode
 from services.mysql.column_values import flag
+from services.mysql.connection import Row
 from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.server_socket import discard_result
 from services.mysql.session import FencedSession, MandateOverError
@@ -44,7 +47,9 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import SwitchOptions
 
 _INTERRUPTED = 1317
+_NEEDS_PRIVILEGE = 1227
 _ATTEMPTS = 2
+_POSITION_ATTEMPTS = 10
 
 
 @implements(StepKind.SWITCH)
@@ -84,16 +89,37 @@ async def _attempt_switch(step: Step, env: Environment) -> None:
         wrong = await apply_semi_sync_source(new, step.semi_sync, enabled=False, step=number)
         if wrong:
             raise StepFailedError(step, f"semi-sync could not be configured: {wrong}")
-    privileged = await _users_bypassing_read_only(old)
     second = await old.second_session(timeout=env.timing.statement)
     try:
+        lock = await _prepare_commit_lock(step, env, old)
         async with (
             _applier_out_of_the_way(step, env, second),
             env.clients.held(env.cluster_id, step.source, step.instance, env.journal.note),
         ):
-            await _hand_over(step, env, (old, second), new, privileged)
+            await _hand_over(step, env, (old, second), new, lock)
+    except BaseException:
+        await env.commit_locks.release(step.source)
+        raise
     finally:
         await second.close()
+
+
+async def _prepare_commit_lock(step: Step, env: Environment, old: FencedSession) -> CommitLock | None:
+    """Open the session for the lock, unless read_only binds all accounts."""
+    if old.dialect.blocks_privileged_writes:
+        return None
+    if step.options_as(SwitchOptions).sets_position:
+        # The lock forbids this. A position from before the switch suffices: a replica skips its own events.
+        await _set_start_position(step, env, old)
+    exempt = await exempt_accounts_on(old)
+    env.state.commit_lock = await env.commit_locks.open(
+        old.key, exempt, env.login, env.mandate, timeout=env.timing.statement
+    )
+    return env.state.commit_lock
+
+
+async def _set_start_position(step: Step, env: Environment, old: FencedSession) -> str | None:
+    return await set_start_position(replace(step, instance=step.source, source=step.instance), env, old)
 
 
 @asynccontextmanager
@@ -128,7 +154,7 @@ async def _hand_over(
     env: Environment,
     on_old: tuple[FencedSession, FencedSession],
     new: FencedSession,
-    privileged: Collection[str] | None,
+    lock: CommitLock | None,
 ) -> None:
     (old, second), number = on_old, str(step.number)
     semi_sync = [f"SET GLOBAL {new.semi_sync_names.source_enabled} = 1"] if step.semi_sync is not None else []
@@ -136,10 +162,11 @@ async def _hand_over(
     clock.add_done_callback(discard_result)
     began = time.monotonic()
     try:
-        executed = await _set_read_only(step, env, old, second)
+        statements = old.dialect.set_read_only, position_query(step, old)
+        executed = parse_position(await _block_writes(step, env, (old, second), *statements))
         await clock
-        if privileged is None or privileged:
-            executed = await _kill_privileged(step, env, old, privileged)
+        if lock is not None:
+            executed = await _lock_out_privileged(step, env, old, lock)
         await _wait_executed(step, env, new, executed)
         await env.supervisor.during_switch()
     except Exception as error:  # including journal errors
@@ -157,11 +184,12 @@ async def _hand_over(
     await env.journal.note(Note.of(NoteCode.PAUSE, f"writes paused for {seconds:.3f} s", seconds=seconds))
 
 
-async def _set_read_only(step: Step, env: Environment, old: FencedSession, second: FencedSession) -> str:
-    """Set the old master read-only and return its position. Cancel the SET from ``second`` on timeout."""
-    pending_set = asyncio.ensure_future(
-        old.act(old.dialect.set_read_only, step=str(step.number), then=position_query(step, old))
-    )
+async def _block_writes(
+    step: Step, env: Environment, on_old: tuple[FencedSession, FencedSession], statement: str, then: str
+) -> list[Row]:
+    """Run a statement that waits for running writes. On timeout, cancel it from the second session."""
+    old, second = on_old
+    pending_set = asyncio.ensure_future(old.act(statement, step=str(step.number), then=then))
     await asyncio.wait({pending_set}, timeout=env.timing.close + round_trips.allowance(3, old.key.hostname))
     if not pending_set.done():
         blockers = await blocking_sessions(second, longer_than=0)
@@ -174,7 +202,7 @@ async def _set_read_only(step: Step, env: Environment, old: FencedSession, secon
             why = f"{step.source} could not be set read-only within {env.timing.close:g} s"
             named = f": {format_blockers(blockers)}" if blockers else ""
             raise _ReadOnlyTimeoutError(step, f"{why}{named}") from None
-    return parse_position(await pending_set)
+    return await pending_set
 
 
 async def _wait_executed(step: Step, env: Environment, new: FencedSession, executed: str) -> None:
@@ -183,33 +211,56 @@ async def _wait_executed(step: Step, env: Environment, new: FencedSession, execu
         raise StepFailedError(step, late)
 
 
-_USER = re.compile(r"'(.*)'@'[^']*'")
+async def _lock_out_privileged(step: Step, env: Environment, old: FencedSession, lock: CommitLock) -> str:
+    """Kill the connections that can write despite read_only, and take the lock. Return the last position."""
+    # A successor that does not log replicated writes can serve only the exact position at which it started.
+    must_be_exact = (
+        step.options_as(SwitchOptions).sets_position
+        and not env.state.before[step.instance].log_replica_updates_enabled
+    )
+    for _ in range(_POSITION_ATTEMPTS):
+        killed = await _kill_privileged(step, env, old, lock)
+        start = await _set_start_position(step, env, old) if must_be_exact else None
+        state = await _take_lock(step, env, old, lock)
+        if start is None or sorted(start.split(",")) == sorted(str(state["place"]).split(",")):
+            lock.watch(state, killed)
+            return await position_of(step, old) if step.by_position else parse_position([state])
+        await lock.unlock()
+    raise StepFailedError(step, f"accounts that bypass read_only keep writing to {step.source}")
 
 
-async def _users_bypassing_read_only(session: FencedSession) -> Collection[str] | None:
-    """Return the users that can write despite read_only, or None if the grants cannot be read."""
+async def _take_lock(step: Step, env: Environment, old: FencedSession, lock: CommitLock) -> Row:
     try:
-        rows = await accounts_bypassing_read_only(session)
-    except StatementError:
-        return None
-    return {match[1] for row in rows if (match := _USER.fullmatch(str(row["account"])))}
+        (state,) = await _block_writes(
+            step, env, (lock.session, old), "FLUSH TABLES WITH READ LOCK", STATE_QUERY
+        )
+    except StatementError as error:
+        if error.errno != _NEEDS_PRIVILEGE:  # the preflight has refused this where it matters
+            raise
+        await env.journal.note(f"{step.source} stays unlocked: {error.reason}")
+        return (await old.read(STATE_QUERY))[0]
+    lock.is_held = True
+    return state
 
 
 async def _kill_privileged(
-    step: Step, env: Environment, old: FencedSession, users: Collection[str] | None
-) -> str:
-    """Kill the connections of ``users``, or of all clients if it is None. Return the position afterwards."""
-    killed = await kill_client_sessions(old, step=str(step.number), users=users)
-    deadline = time.monotonic() + env.timing.switch
+    step: Step, env: Environment, old: FencedSession, lock: CommitLock
+) -> Sequence[Client]:
+    """Kill the connections of the accounts that bypass read_only, or all if those are unknown."""
+    users = lock.exempt.users
+    clients = [client for client in await list_clients(old) if users is None or client.user in users]
+    await kill_sessions(old, clients, step=str(step.number))
+    deadline, killed = time.monotonic() + env.timing.switch, {client.id for client in clients}
     while killed:  # a killed session may still finish its commit
         if time.monotonic() > deadline:
             raise StepFailedError(step, f"killed connections to {step.source} did not exit: {sorted(killed)}")
         killed &= {int(row["Id"]) for row in await old.read("SHOW PROCESSLIST")}
-    return await position_of(step, old)
+    return clients
 
 
 async def _restore_old_master(step: Step, env: Environment, error: Exception) -> None:
     """Make the old master writable if it was before. Raise RecoveryInterruptedError if that is uncertain."""
+    await env.commit_locks.release(step.source)
     if env.state.before[step.source].read_only:
         return
     for attempt in (1, 2):  # a late KILL QUERY can interrupt the first attempt

@@ -14,7 +14,6 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import wait_until_unblocked
-from services.changes.steps.fencing import read_only_warnings
 from services.changes.steps.promotion import read_closed_warning
 from services.changes.steps.relay_logs import channel_of, executed_on
 from services.host import round_trips
@@ -44,9 +43,6 @@ _SLICE_SECONDS = 0.5
 async def check_takeover(step: Step, env: Environment) -> None:
     """Check that ``step.instance`` is ready to replace ``step.source``, which is still writable."""
     new, old = await env.sessions.on(step.instance), await env.sessions.on(step.source)
-    if step.stage == 1:
-        for finding in await read_only_warnings(old):
-            await env.journal.note(f"{step.source}: {finding}")
     if closed := await read_closed_warning(new):
         raise StepFailedError(step, closed)
     if not step.by_position:

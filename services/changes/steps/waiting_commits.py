@@ -19,6 +19,7 @@ from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_changes import resume_gtid, use_gtid, use_position
+from services.changes.steps.fencing import WAITING_COMMITS
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.relay_logs import channel_of
 from services.model.coordinates import BinlogCoordinates
@@ -36,7 +37,7 @@ _APPLY_SECONDS = 2.0
 _DUMP_START_SECONDS = 1.5
 """A MySQL replica looks connected while the master is still ending its previous dump thread."""
 _COUNTERS = (
-    r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'",
+    WAITING_COMMITS,
     r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_yes\_tx'",
 )
 

@@ -21,3 +21,5 @@ class OperationResult:
     """The servers that were skipped or failed in a multi-server operation, each with the reason."""
     instances: tuple[Instance, ...] = ()
     """The state of the changed servers after the operation."""
+    error: str = ""
+    """Why a takeover has failed although its successor is the master: the old master took writes."""

@@ -58,6 +58,7 @@ class TakeoverPolicy:
     """Whether to choose among several replicas when the request does not name one."""
     forced: bool = False
     accepts_loss: bool = False
+    """Whether the request has ``--accept-loss`` or, for a graceful takeover, ``--force``."""
 
 
 def plan_takeover(
@@ -238,6 +239,7 @@ class _TakeoverPlanner:
         policy: TakeoverPolicy,
     ) -> None:
         self._forced, self._accepts_loss = policy.forced, policy.forced and policy.accepts_loss
+        self._may_stay_unlocked = policy.forced or policy.accepts_loss
         self._old, self._new, self._followers, self._cluster = old, new, followers, cluster
         self._needs_channel = old_follows and not old.is_replica
         is_connected = self._needs_channel or old.receiver_state is ThreadState.RUNNING
@@ -271,7 +273,11 @@ class _TakeoverPlanner:
         switch = writable_step(
             gate,
             f"set {old.key} read-only, wait for {new.key} to catch up, {outcome}",
-            options=SwitchOptions(stays_read_only=old.is_standby),
+            options=SwitchOptions(
+                stays_read_only=old.is_standby,
+                sets_position=self._needs_channel and old.is_mariadb and not self._by_position,
+                may_stay_unlocked=self._may_stay_unlocked,
+            ),
             is_switch=True,
             source=old.key,
             by_position=self._by_position,

@@ -38,6 +38,7 @@ async def take_over(
         await env.sessions.prepare(seen.values())
         return await asyncio.wait_for(OperationRun(env).run(plan, list(seen.values())), 30)
     finally:
+        await env.commit_locks.release_all()
         await env.sessions.close()
 
 

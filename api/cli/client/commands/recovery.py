@@ -86,7 +86,7 @@ RECOVERY = (
         printers.details_successor,
         "Gracefully replace a running master with a replica, which -d may specify",
         plans=True,
-        flags=("end-transactions",),
+        flags=("end-transactions", "force"),
     ),
     change(
         "graceful-master-takeover-auto",
@@ -94,7 +94,7 @@ RECOVERY = (
         printers.details_successor,
         "Gracefully promote a replica (-d, or the best one), and start replication on the old master",
         plans=True,
-        flags=("end-transactions",),
+        flags=("end-transactions", "force"),
     ),
     change(
         "force-master-failover",

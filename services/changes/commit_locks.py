@@ -1,0 +1,195 @@
+"""Keeps the old master of a takeover from committing until its clients have been routed elsewhere.
+
+On MariaDB before 12.0.1, ``read_only`` does not bind privileged accounts, and they reconnect when they are
+killed. So the switch takes a global read lock, in a session that outlasts the takeover and its cluster lock.
+Connections that wait for the lock are killed, because they would commit as soon as it is released.
+
+The lock blocks the SQL thread but not the IO thread, so the server can acknowledge the new master's commits.
+A failover that needs its relay log releases the lock. So does the end of the leader's term or process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+
+from services.changes.steps.fencing import Client, kill_sessions, list_clients
+from services.model.gtid_text import format_gtids
+from services.model.keys import InstanceKey
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.plurals import pluralize
+from services.mysql.connection import Connection, Login, Row
+from services.mysql.errors import MySQLError
+from services.mysql.exempt_accounts import ExemptAccounts
+from services.mysql.session import FencedSession, Mandate, MandateOverError
+
+__all__ = ["STATE_QUERY", "CommitLock", "CommitLocks"]
+
+STATE_QUERY = (
+    "SELECT @@global.gtid_binlog_pos AS place, @@global.gtid_binlog_state AS state, @@global.server_id AS id"
+)
+_STEP = "commit-lock"
+_WATCH_SECONDS = 0.1
+_QUIET_SECONDS = 1.0
+"""Clients count as routed elsewhere once none has tried to write for this long."""
+_ROUTING_SECONDS = 10.0
+"""How long clients that keep arriving prolong the lock after the hooks. Proxies need a few checks."""
+_LAPSE_SECONDS = 2.0
+"""How long the lock outlasts the leader's lease, which a brief stall of the store interrupts."""
+_QUERY_SECONDS = 1.5
+_FINAL_KILLS = 20
+
+
+class CommitLock:
+    """Watches one old master. The switch runs the statement that takes the lock in ``session``."""
+
+    def __init__(
+        self, session: FencedSession, exempt: ExemptAccounts, login: Login, mandate: Mandate
+    ) -> None:
+        self.session, self.key = session, session.key
+        self.is_held = False
+        self.exempt, self._login, self._mandate = exempt, login, mandate
+        self._at_switch: Row | None = None
+        self._writers: set[str] = set()
+        self._connected: set[str] = set()
+        self._attempted_at = -math.inf
+        self._watching: asyncio.Task[None] | None = None
+
+    def watch(self, state: Row, killed: Iterable[Client]) -> None:
+        """Start killing writers. ``state`` is the row of STATE_QUERY after the server's last commit."""
+        self._at_switch = state
+        self._connected |= {client.user for client in killed}
+        self._watching = asyncio.ensure_future(self._watch())
+
+    async def _watch(self) -> None:
+        leased_at = time.monotonic()
+        while time.monotonic() - leased_at < _LAPSE_SECONDS and not self.session.closed:
+            await asyncio.sleep(_WATCH_SECONDS)
+            with suppress(MySQLError, MandateOverError):
+                await self._kill_writers()
+            if self._mandate.remaining_seconds() > 0:
+                leased_at = time.monotonic()
+        self.is_held = False
+        self.session.abort()
+
+    async def _kill_writers(self) -> bool:
+        """Kill the connections that wait for the lock, and return whether there were any."""
+        clients = await list_clients(self.session)
+        self._connected |= {client.user for client in clients}
+        if waiting := [client for client in clients if client.waits_for_read_lock]:
+            self._attempted_at = time.monotonic()
+            self._writers |= {client.user for client in waiting}
+            await kill_sessions(self.session, waiting, step=_STEP)
+        return bool(waiting)
+
+    async def finish(self) -> str:
+        """Release the lock once clients have left. Return what the server wrote since the switch, or ""."""
+        deadline = time.monotonic() + _ROUTING_SECONDS
+        with suppress(MySQLError, MandateOverError):
+            await self._kill_writers()
+        while (
+            self.is_held
+            and (left := min(self._attempted_at + _QUIET_SECONDS, deadline) - time.monotonic()) > 0
+        ):
+            await asyncio.sleep(left)
+        if self._has_writers():  # they are still routed to the server, and are about to commit
+            await self.unlock()
+            await asyncio.sleep(_QUIET_SECONDS)
+        try:
+            return await self._describe_writes()
+        finally:
+            await self.release()
+
+    def _has_writers(self) -> bool:
+        return time.monotonic() - self._attempted_at < _QUIET_SECONDS
+
+    async def release(self) -> None:
+        """Release the lock at once. Later writes are not reported: the server may be the master again."""
+        self._at_switch = None
+        try:
+            await self.unlock()
+        finally:
+            if self._watching is not None:
+                self._watching.cancel()
+            await self.session.close()
+
+    async def unlock(self) -> None:
+        if not self.is_held:
+            return
+        with suppress(MySQLError, MandateOverError):  # closing the session releases the lock too
+            for _ in range(_FINAL_KILLS):
+                if not await self._kill_writers():
+                    break
+            await self.session.read("UNLOCK TABLES")
+        self.is_held = False
+
+    async def _describe_writes(self) -> str:
+        if (before := self._at_switch) is None:
+            return ""
+        try:
+            now = await self._read_state()
+        except MySQLError:
+            return ""  # its rejoin compares it with the new master
+        logged = MariadbGtidSet.parse(str(now["state"] or ""))
+        own = logged - logged.without([int(before["id"])]) - MariadbGtidSet.parse(str(before["state"] or ""))
+        if not own or self._at_switch is None:
+            return ""
+        return (
+            f"{self.key} committed {pluralize(own.count, 'transaction')} after the switch, which the new "
+            f"master lacks: {format_gtids(own)}; {self._suspects()}; route the clients to the new master, "
+            f"save the writes that you need, and run `orchestray -c rebuild -i {self.key} --confirm`"
+        )
+
+    async def _read_state(self) -> Row:
+        if not self.session.closed:
+            return (await self.session.read(STATE_QUERY, timeout=_QUERY_SECONDS))[0]
+        async with await Connection.open(self.key, self._login, timeout=_QUERY_SECONDS) as connection:
+            return (await connection.query(STATE_QUERY, timeout=_QUERY_SECONDS))[0][0]
+
+    def _suspects(self) -> str:
+        """Name the accounts as precisely as possible. The binary log does not record them."""
+        exempt = self.exempt.users
+        for users, text in (
+            (self._writers, "writes were attempted by"),
+            (self._connected & (self._connected if exempt is None else exempt), "connected accounts:"),
+        ):
+            if users:
+                return "; ".join(filter(None, (f"{text} {', '.join(sorted(users))}", self.exempt.warning)))
+        return self.exempt.warning or "a local administrator's account can write despite read_only"
+
+
+class CommitLocks:
+    """The locks that this leader holds, by server. Use it only from the leader's event loop."""
+
+    def __init__(self) -> None:
+        self._locks: dict[InstanceKey, CommitLock] = {}
+
+    async def open(
+        self, key: InstanceKey, exempt: ExemptAccounts, login: Login, mandate: Mandate, *, timeout: float
+    ) -> CommitLock:
+        """Connect to the server without locking it yet. Raises the errors of ``FencedSession.open``."""
+        await self.release(key)
+        session = await FencedSession.open_independent(key, login, mandate, timeout=timeout)
+        lock = self._locks[key] = CommitLock(session, exempt, login, mandate)
+        return lock
+
+    def is_held(self, key: InstanceKey) -> bool:
+        return key in self._locks and self._locks[key].is_held
+
+    async def finish(self, lock: CommitLock) -> str:
+        """Call `CommitLock.finish`, unless the lock has been released."""
+        try:
+            return await lock.finish() if self._locks.get(lock.key) is lock else ""
+        finally:
+            if self._locks.get(lock.key) is lock:
+                await self.release(lock.key)
+
+    async def release(self, key: InstanceKey) -> None:
+        if (lock := self._locks.pop(key, None)) is not None:
+            await lock.release()
+
+    async def release_all(self) -> None:
+        await asyncio.gather(*map(self.release, list(self._locks)))

@@ -1,0 +1,132 @@
+"""Finds the accounts that can write despite ``read_only``, which MariaDB before 12.0.1 cannot prevent."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+from services.mysql.connection import Row
+from services.mysql.dialect import Dialect
+from services.mysql.errors import StatementError
+
+__all__ = ["ExemptAccount", "ExemptAccounts", "read_exempt_accounts"]
+
+_ACCESS_BITS = {"SUPER": 1 << 15, "READ_ONLY ADMIN": 1 << 33}
+"""The bits of ``mysql.global_priv``. Only that table shows the privileges of roles."""
+_LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})
+_EVERYONE = "PUBLIC"
+_MAX_LISTED = 10
+_IDENTITY = "SELECT CURRENT_USER() AS account, @@global.hostname AS host"
+_ACCOUNTS = (
+    "SELECT User AS user, Host AS host, JSON_VALUE(Priv, '$.access') AS access, "
+    "JSON_EXTRACT(Priv, '$.is_role') = TRUE AS is_role, "
+    "JSON_EXTRACT(Priv, '$.account_locked') = TRUE AS locked FROM mysql.global_priv ORDER BY User, Host"
+)
+_ROLES = "SELECT User AS user, Host AS host, Role AS role FROM mysql.roles_mapping"
+_GRANTS = (
+    "SELECT GRANTEE AS account, PRIVILEGE_TYPE AS privilege FROM information_schema.USER_PRIVILEGES "
+    "WHERE PRIVILEGE_TYPE IN ('SUPER', 'READ_ONLY ADMIN') ORDER BY PRIVILEGE_TYPE"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ExemptAccount:
+    user: str
+    host: str
+    revokes: tuple[str, ...]
+    """The statements that remove the privilege, from the account or from its roles."""
+    is_expected: bool
+    """Whether it is orchestray's own account or a local administrator."""
+
+    def __str__(self) -> str:
+        return _quoted(self.user, self.host)
+
+
+@dataclass(frozen=True, slots=True)
+class ExemptAccounts:
+    accounts: tuple[ExemptAccount, ...] = ()
+    missing_grant: str = ""
+    """The GRANT that orchestray's account needs in order to list them, if they are unknown."""
+
+    @property
+    def users(self) -> frozenset[str] | None:
+        """Return the user names of all of them, or None if they are unknown."""
+        return None if self.missing_grant else frozenset(account.user for account in self.accounts)
+
+    @property
+    def unexpected(self) -> tuple[ExemptAccount, ...]:
+        return tuple(account for account in self.accounts if not account.is_expected)
+
+    @property
+    def message(self) -> str:
+        """Name the accounts that applications may use, or say that they are unknown. Otherwise return ""."""
+        if self.missing_grant:
+            return "the accounts that can write despite read_only are unknown"
+        names = [str(account) for account in self.unexpected]
+        more = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
+        return f"{', '.join(names[:_MAX_LISTED])}{more} can write despite read_only" if names else ""
+
+    @property
+    def fixes(self) -> tuple[str, ...]:
+        if self.missing_grant:
+            return (self.missing_grant,)
+        listed = self.unexpected[:_MAX_LISTED]
+        return tuple(dict.fromkeys(revoke for account in listed for revoke in account.revokes))
+
+    @property
+    def warning(self) -> str:
+        return f"{self.message}: run {'; '.join(self.fixes)}" if self.message else ""
+
+
+async def read_exempt_accounts(
+    dialect: Dialect, query: Callable[[str], Awaitable[list[list[Row]]]]
+) -> ExemptAccounts:
+    """Read the accounts with ``query``, which runs several statements. Raises the errors of a lost link."""
+    if dialect.blocks_privileged_writes:
+        return ExemptAccounts()
+    try:  # without SELECT ON mysql.*, the last statement would silently list only the own account
+        (ours,), accounts, roles, grants = await query(f"{_IDENTITY}; {_ACCOUNTS}; {_ROLES}; {_GRANTS}")
+    except StatementError:
+        ((ours,),) = await query(_IDENTITY)
+        user, _, host = str(ours["account"]).rpartition("@")
+        return ExemptAccounts(missing_grant=f"GRANT SELECT ON mysql.* TO {_quoted(user, host)}")
+    names = dialect.privileges_ignoring_read_only
+    role_privileges = {
+        str(row["user"]): [name for name in names if int(row["access"] or 0) & _ACCESS_BITS[name]]
+        for row in accounts
+        if row["is_role"]
+    }
+    own_privileges: dict[str, list[str]] = {}
+    for row in grants:
+        if row["privilege"] in names:
+            own_privileges.setdefault(str(row["account"]), []).append(str(row["privilege"]))
+    granted_roles: dict[tuple[str, str], list[str]] = {}
+    for row in roles:
+        granted_roles.setdefault((str(row["user"]), str(row["host"])), []).append(str(row["role"]))
+    found = []
+    for user, host in ((str(row["user"]), str(row["host"])) for row in accounts if _can_log_in(row)):
+        holders = {_quoted(user, host): own_privileges.get(f"'{user}'@'{host}'", [])}
+        for role in _with_inherited([_EVERYONE, *granted_roles.get((user, host), ())], granted_roles):
+            holders[role if role == _EVERYONE else _quoted(role)] = role_privileges.get(role, [])
+        if revokes := tuple(_revoke(held, holder) for holder, held in holders.items() if held):
+            is_local = host in _LOCAL_HOSTS or host == str(ours["host"]).lower()
+            found.append(ExemptAccount(user, host, revokes, is_local or f"{user}@{host}" == ours["account"]))
+    return ExemptAccounts(tuple(found))
+
+
+def _can_log_in(account: Row) -> bool:
+    return not account["is_role"] and not account["locked"]
+
+
+def _with_inherited(roles: list[str], granted: dict[tuple[str, str], list[str]]) -> Iterable[str]:
+    for role in roles:  # the list grows meanwhile
+        roles += [inherited for inherited in granted.get((role, ""), ()) if inherited not in roles]
+    return roles
+
+
+def _revoke(privileges: Sequence[str], holder: str) -> str:
+    return f"REVOKE {', '.join(privileges)} ON *.* FROM {holder}"
+
+
+def _quoted(*names: str) -> str:
+    return "@".join("'" + name.replace("'", "''") + "'" for name in names)
