@@ -46,6 +46,7 @@ class TopologyClient(ActorClient["TopologyActor"]):
     # for the Leader
     events = _topology(lambda topology: topology.events, seconds=2.0)
     promoted = _topology(lambda topology: topology.promoted, seconds=2.0)
+    require_gtids = _topology(lambda topology: topology.require_gtids, seconds=10.0)
     set_write_state = _topology(lambda topology: topology.set_write_state, seconds=2.0)
     witnessed = _topology(lambda topology: topology.witnessed, seconds=2.0)
     disputed = _topology(lambda topology: topology.disputed, seconds=2.0)

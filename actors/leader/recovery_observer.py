@@ -39,6 +39,9 @@ class RecoveryObserver:
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
         self._send(self._topology.set_write_state(key, is_writable))
 
+    async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
+        await self._topology.require_gtids(master, gtids)
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         self._send(self._topology.changed(list(keys)))
 

@@ -29,6 +29,7 @@ from services.model.keys import InstanceKey
 from services.model.request_errors import UnavailableError
 from services.monitoring.transport.report_exchange import decode_reports
 from services.node.cluster_views import view_of
+from services.store.errors import StoreError
 
 __all__ = ["TopologyActor"]
 
@@ -127,6 +128,13 @@ class TopologyActor:
         running.servers.inventory.set_write_state(key, time.monotonic(), is_writable=is_writable)
         running.gateways.changed()
         await running.servers.store_sync.save_cluster_records()
+
+    async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
+        """Store that any successor of the master needs these transactions."""
+        try:
+            await self._running.servers.store_sync.require_gtids(master, gtids)
+        except StoreError as error:
+            raise UnavailableError(str(error)) from None
 
     async def witnessed(self, master: InstanceKey, failed: bool = True) -> None:
         """Record or withdraw the evidence that no witness could connect to a master, and analyse again."""

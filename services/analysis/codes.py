@@ -177,6 +177,9 @@ class AnalysisCode(str, Enum):
     APPLIER_BLOCKED = "SemiSyncBlocksReplicaStructureWarning"
     """Source-side semi-sync blocks a replica's SQL thread.
     Action: Run `disable-semi-sync-master` on it, and correct its option file."""
+    ACKNOWLEDGER_STOPPED = "SemiSyncReplicaNotApplyingStructureWarning"
+    """Commits depend on a semi-sync replica whose SQL thread is stopped, which can hold up a failover.
+    Action: Run `start-replica` on it, or add a replica."""
     EVENTS_ON_REPLICA = "ScheduledEventsOnReplicaStructureWarning"
     """Scheduled events run on a MariaDB replica, and can write despite `read_only`.
     Action: Set `event_scheduler = OFF` there."""

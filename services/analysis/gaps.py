@@ -17,6 +17,7 @@ from services.analysis.semi_sync import (
     blocked_applier_warning,
     blocked_commits_warning,
     semi_sync_gap,
+    stopped_acknowledgers_warning,
     unmet_policy_warning,
     unprotected_master_warning,
 )
@@ -74,6 +75,7 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         if is_live and not deposed
         else "",
         AnalysisCode.COMMITS_BLOCKED: blocked_commits_warning(facts, durability) if is_master else "",
+        AnalysisCode.ACKNOWLEDGER_STOPPED: stopped_acknowledgers_warning(facts) if is_master else "",
         AnalysisCode.CLOSED_MASTER: closed_warning(instance)
         if is_master and facts.is_valid and not instance.read_only
         else "",

@@ -11,11 +11,13 @@ from services.model.durability_policy import (
     is_unprotected,
     why_cannot_acknowledge,
 )
-from services.model.instance import CheckOutcome, Instance
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.lossless import too_few_acks_warning, unsafe_settings
 from services.model.plurals import pluralize
+from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import is_receiving
+from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import count_possible_acknowledgers, is_cut_off
 
@@ -24,6 +26,7 @@ __all__ = [
     "blocked_applier_warning",
     "blocked_commits_warning",
     "semi_sync_gap",
+    "stopped_acknowledgers_warning",
     "unmet_policy_warning",
     "unprotected_master_warning",
 ]
@@ -120,6 +123,33 @@ def blocked_applier_warning(facts: Facts) -> str:
     )
 
 
+def stopped_acknowledgers_warning(facts: Facts) -> str:
+    """Warn if a lossless master depends on replicas that acknowledge its commits without applying them."""
+    master = facts.instance
+    acknowledging = [replica for replica in facts.replicas if is_acknowledging(replica)]
+    stopped = [replica for replica in acknowledging if replica.applier_state is ThreadState.STOPPED]
+    has_others = len(acknowledging) - len(stopped) >= master.required_ack_count
+    if not stopped or has_others or not facts.is_valid or not has_lossless_settings(master):
+        return ""
+    replica = stopped[0]
+    if has_unreadable_relay_log(replica):
+        need, fix = (
+            "is refused until that relay log is replaced",
+            f"run `orchestray -c rejoin -i {replica.key}`",
+        )
+    else:
+        fix = f"run `orchestray -c start-replica -i {replica.key}`"
+        need = "has to apply that relay log first, and starts the thread only if no other replica is eligible"
+        if replica.last_sql_errno:
+            need, fix = "is refused until that thread runs", f"fix error {replica.last_sql_errno} and {fix}"
+    if len(stopped) < master.required_ack_count:  # every commit is also on a replica that applies it
+        need = "may leave too few replicas to acknowledge"
+    return (
+        f"the commits of {master.key} depend on {replica.key}, which stores them in its relay log although "
+        f"its SQL thread is stopped; the next failover {need}: {fix}, or add a replica"
+    )
+
+
 def _max_connected_clients(facts: Facts) -> int:
     """Count the semi-sync clients, excluding dead replicas, whose dump threads can linger for minutes."""
     listed = {replica.server_id for replica in facts.instance.registered_replicas}
@@ -152,10 +182,10 @@ def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: Dura
         return "binlog_storage_engine = innodb has no lossless semi-sync; remove that option or the policy"
     if not master.semi_sync_available:
         return "it lacks the semi-sync plugins; load the source and the replica plugin on every server"
-    eligible = [replica for replica in replicas if not why_cannot_acknowledge(replica, policy)]
+    eligible = [replica for replica in replicas if not why_cannot_acknowledge(replica, master, policy)]
     if not eligible:
         reasons = ", ".join(
-            f"{replica.key} {why_cannot_acknowledge(replica, policy)}" for replica in replicas
+            f"{replica.key} {why_cannot_acknowledge(replica, master, policy)}" for replica in replicas
         )
         return f"no replica is eligible for semi-sync ({reasons or 'it has no replicas'}); add or fix one"
     if policy.is_cross_zone and not master.data_center:
@@ -180,7 +210,9 @@ def _why_pending(master: Instance, replicas: Sequence[Instance], policy: Durabil
         )
     for replica in replicas:
         is_local = policy.is_cross_zone and not is_remote(replica, master)
-        why = "is in the master's data center" if is_local else why_cannot_acknowledge(replica, policy)
+        why = (
+            "is in the master's data center" if is_local else why_cannot_acknowledge(replica, master, policy)
+        )
         if why and replica.is_last_check_valid and replica.semi_sync_replica_status:
             return f"{replica.key} {why}, and acknowledges until a suitable replica replaces it"
     return ""

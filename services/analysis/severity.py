@@ -41,6 +41,7 @@ _SERIOUS_WARNINGS = frozenset(
         AnalysisCode.UNPROTECTED_MASTER,
         AnalysisCode.DURABILITY_POLICY_NOT_MET,
         AnalysisCode.APPLIER_BLOCKED,
+        AnalysisCode.ACKNOWLEDGER_STOPPED,
         AnalysisCode.EVENTS_ON_REPLICA,
         AnalysisCode.DUPLICATE_SERVER_ID,
         AnalysisCode.EXTERNAL_SOURCE,

@@ -22,6 +22,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.records.durability_record import Protection
 from services.model.rejoin_state import (
     copy_completion_commands,
+    has_unreadable_relay_log,
     is_refused_by_source,
     missing_on_successor,
     needs_purged_logs,
@@ -66,7 +67,7 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
     if server.replication_running:
         return _skipped_transactions_warning(server, topology)
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
-    if not is_lost and not is_refused_by_source(server):
+    if not is_lost and not is_refused_by_source(server) and not has_unreadable_relay_log(server):
         return _not_started_warning(server, topology)
     master = master_of(server, topology)
     if purged := purged_logs_advice(server, topology.instances.get(server.master_key)):
@@ -213,13 +214,25 @@ def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> st
         return f"{why}: {choice}{rebuild}"
     start = f"`orchestray -c start-replica -i {key}`"
     if _has_applier_failed(server):
-        return f"the SQL thread of {key} has failed: correct the cause and run {start}, or else {rebuild}"
+        return _failed_applier_advice(server, rebuild)
     if is_refused_by_source(server) and server.cluster_name == master.cluster_name:
         refused = f"{server.master_key} refuses to send its binary log to {key} (error 1236)"
         return f"{refused}: correct the cause and run {start}, or else {rebuild}"
     if server.master_key == master.key:
         return f"{key} does not replicate from {master.key}: correct the cause, then run {start}"
     return f"`orchestray -c rejoin -i {key}` makes it a replica of {master.key} again"
+
+
+def _failed_applier_advice(replica: Instance, rebuild: str) -> str:
+    key = replica.key
+    if has_unreadable_relay_log(replica):
+        return (
+            f"the relay log of {key} is unreadable (error {replica.last_sql_errno}): fetch it again with "
+            f"`orchestray -c rejoin -i {key}`; if the error returns, its source's binary log is damaged, so "
+            f"{rebuild}"
+        )
+    start = f"`orchestray -c start-replica -i {key}`"
+    return f"the SQL thread of {key} has failed: correct the cause and run {start}, or else {rebuild}"
 
 
 def _why_not_rejoin(server: Instance, master: Instance) -> str:

@@ -40,6 +40,10 @@ class ChangeObserver(FreshViews, Protocol):
         """Report that an operator's command has made a server writable or read-only."""
         ...
 
+    async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
+        """Add to the required GTIDs of the cluster record, and store it. Raises NodeError or StoreError."""
+        ...
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         """Request a new poll of the servers that were changed."""
         ...

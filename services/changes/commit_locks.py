@@ -90,11 +90,9 @@ class CommitLock:
         deadline = time.monotonic() + _ROUTING_SECONDS
         with suppress(MySQLError, MandateOverError):
             await self._kill_writers()
-        while (
-            self.is_held
-            and (left := min(self._attempted_at + _QUIET_SECONDS, deadline) - time.monotonic()) > 0
-        ):
-            await asyncio.sleep(left)
+        while self.is_held and self._has_writers() and time.monotonic() < deadline:
+            quiet_at = self._attempted_at + _QUIET_SECONDS
+            await asyncio.sleep(min(quiet_at, deadline) - time.monotonic())
         if self._has_writers():  # they are still routed to the server, and are about to commit
             await self.unlock()
             await asyncio.sleep(_QUIET_SECONDS)

@@ -94,6 +94,10 @@ class ClusterStore(Protocol):
         """Record that an operator's command has made a server writable or read-only."""
         ...
 
+    async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
+        """Record that any successor of the master needs these transactions. Raises ExecutionError."""
+        ...
+
     async def is_master(self, server: InstanceKey) -> bool: ...
 
     async def why_not_reopen(self, server: InstanceKey) -> str:

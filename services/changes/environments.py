@@ -25,7 +25,7 @@ from services.mysql.session import Mandate
 from services.planning.operations.kinds import kind_of
 from services.policies.polling import login
 from services.policies.recovery import timing
-from services.store.errors import MasterChangedError
+from services.store.errors import MasterChangedError, StoreError
 from services.store.store import Store
 
 __all__ = ["Environments", "dry_run_environment"]
@@ -119,6 +119,12 @@ class _ClusterInStore:
 
     def record_write_state(self, server: InstanceKey, *, is_writable: bool) -> None:
         self.observer.set_write_state(server, is_writable)
+
+    async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
+        try:
+            await self.observer.require_gtids(master, gtids)
+        except (NodeError, StoreError) as error:
+            raise RecoveryInterruptedError(f"the cluster record could not be updated: {error}") from None
 
     async def is_master(self, server: InstanceKey) -> bool:
         clusters = await self.store.clusters.load()

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from services.changes.cluster_view import FreshViews
+from services.changes.environment import DECIDED_KIND
 from services.changes.journal.explanation import read_last_decision
 from services.changes.steps.relay_logs import executed_on, parse_set
 from services.cluster_record.lost_data import is_recorded_server
@@ -16,16 +17,18 @@ from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, JournalPhase
+from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.rejoin.delete_evidence import has_restarted_since, why_commits_not_blocked
+from services.planning.rejoin.rejoin import REJOIN
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["Loss", "Proof", "find_former_cluster", "find_loss", "read_proof", "record_proof"]
+__all__ = ["Loss", "Proof", "find_former_cluster", "find_loss", "read_proof", "record_proof", "was_refetched"]
 
 _PROOF_KIND = "unacknowledged"
 """The kind of an entry in a failover's journal. A DONE entry holds a GTID set from which the successor has
@@ -91,14 +94,16 @@ async def find_loss(store: Store, server: Instance) -> Loss | None:
 async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
     """Look up a server's former cluster. Unlike `find_loss`, include servers that rejoin only on request.
 
-    These are recorded members without a source, and lost replicas that were given a different source.
+    These are recorded members without a source, lost replicas that were given a different source, and
+    replicas with an unreadable relay log.
     """
-    if (loss := await find_loss(store, server)) is not None or not server.read_only:
+    is_damaged = has_unreadable_relay_log(server)
+    if (loss := await find_loss(store, server)) is not None or not (server.read_only or is_damaged):
         return loss
     masters = {cluster.id: cluster.master_key for cluster in await store.clusters.load()}
     if server.is_replica:
         master = masters.get(server.cluster_id, server.key)
-        if server.downtime_reason != LOST_IN_RECOVERY or master == server.key:
+        if not (is_damaged or server.downtime_reason == LOST_IN_RECOVERY) or master == server.key:
             return None
         return Loss(cluster_id=server.cluster_id, master=master)
     for cluster_id, text in (await store.cluster_records.load()).items():
@@ -108,6 +113,13 @@ async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
                 if (member := record.member(server.key)) and is_recorded_server(server, member, record):
                     return Loss(cluster_id=cluster_id, master=masters[cluster_id])
     return None
+
+
+async def was_refetched(store: Store, replica: Instance) -> bool:
+    """Return whether the last rejoin discarded the relay log at the replica's current position."""
+    last = await store.operations.latest(REJOIN, replica.key)
+    entries = await store.journal.entries(last.uid) if last is not None else ()
+    return any((entry.kind, entry.detail) == (DECIDED_KIND, replica.executed) for entry in entries)
 
 
 async def read_proof(store: Store, failover_uid: str) -> Proof:

@@ -19,10 +19,10 @@ from services.config.settings import values_in_use
 from services.healing.attempts import Attempts
 from services.healing.deletions import BY_POLICY, Deletion, RebuildPausedError, UnclonableError
 from services.healing.failbacks import confirm_failback
-from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof
+from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof, was_refetched
 from services.healing.rebuilds import Rebuilds
 from services.host.times import utc_now
-from services.model.instance import Instance
+from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.rejoin_state import (
@@ -42,6 +42,7 @@ from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.planning.rejoin.delete_evidence import manual_changes, special_replica_reasons
 from services.planning.rejoin.rebuild import REBUILD
+from services.planning.rejoin.refetch import needs_refetch
 from services.planning.rejoin.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log
 from services.policies.polling import login
 from services.recovery.downtimes import end_downtime
@@ -125,7 +126,15 @@ class ReturningServers:
                 )
 
     def consider(self, view: ClusterView, mandate: Mandate) -> None:
-        """Start background attempts to rejoin the replicas that missed a failover."""
+        """Start background attempts to rejoin replicas that missed a failover or cannot read a relay log."""
+        master = view.instance(view.cluster.master_key)
+        if master is not None and master.is_last_check_valid and not view.cluster.is_fragment:
+            for replica in view.instances:
+                if (
+                    needs_refetch(replica, master)
+                    and self._runner.settings_of(view).RejoinPolicy in _AUTOMATIC
+                ):
+                    self._attempts.start(replica.key, partial(self._try_refetch, replica, master, mandate))
         for replica in stranded_replicas(view.cluster, view.instances) if self._policies & _AUTOMATIC else ():
             purged = None
             if not view.cluster.is_fragment and purged_logs_advice(
@@ -137,6 +146,27 @@ class ReturningServers:
     @property
     def _policies(self) -> set[str]:
         return values_in_use(self._settings(), "RejoinPolicy")
+
+    async def _try_refetch(self, replica: Instance, master: Instance, mandate: Mandate) -> None:
+        """Replace an unreadable relay log, once per position: a damaged binary log causes the same error."""
+        key, longest_pause = replica.key, float(self._settings().RecoveryRetryMaxSeconds)
+        try:
+            reasons = await self._rebuilds.deletions.pauses(master.cluster_id, replica, master)
+            if replica.receiver_state is ThreadState.STOPPED and not replica.last_io_errno:
+                reasons.append("its IO thread was stopped")
+            if reasons:
+                longest_pause = min(longest_pause, _PAUSED_RETRY_SECONDS)
+            elif await was_refetched(self._store, replica):
+                reasons.append("it was already fetched again at this position")
+            elif replica.is_last_check_valid:
+                await self.rejoin(OperationRequest(name=REJOIN, key=key, by=BY_POLICY), mandate)
+        except ChangeRefusedError as error:
+            reasons = [str(error)]
+        finally:
+            self._attempts.postpone(key, longest_pause)
+        if reasons:
+            text = f"the unreadable relay log of {key} is not repaired automatically: {'; '.join(reasons)}"
+            await self._report_once(text, key, master.cluster_name)
 
     async def _try_rejoin(self, seen: Instance, mandate: Mandate, purged: Loss | None = None) -> None:
         """Apply RejoinPolicy. ``purged`` replaces the failover record if the source purged required logs."""

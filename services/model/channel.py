@@ -18,6 +18,7 @@ __all__ = [
     "NETWORK_ERRNOS",
     "NO_TLS",
     "OFFLINE_ERRNOS",
+    "RELAY_LOG_ERRNOS",
     "Channel",
     "ChannelTls",
     "ThreadState",
@@ -28,6 +29,8 @@ GROUP_CHANNELS = "group_replication_"
 """The name prefix of Group Replication channels."""
 OFFLINE_ERRNOS = frozenset({3032, 6400})
 """IO thread errors for a source in ``offline_mode``: ER_SERVER_OFFLINE_MODE, without and with a reason."""
+RELAY_LOG_ERRNOS = frozenset({1594, 13121})
+"""SQL thread errors for an unreadable relay log: on MariaDB and MySQL 5.7, and on later versions of MySQL."""
 NETWORK_ERRNOS = frozenset(
     {
         # Client library errors: the server did not reply (MySQL errmsg.h).

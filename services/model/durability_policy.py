@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from services.cluster_record.record import WriteState
 from services.model.instance import Instance, ThreadState
 from services.model.records.durability_record import NO_RECORD, Protection
+from services.model.rejoin_state import needs_purged_logs
 from services.model.server_runs import is_same_run
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.merging import has_lossless_settings
@@ -20,6 +21,7 @@ __all__ = [
     "is_pending_writable",
     "is_remote",
     "is_unprotected",
+    "reconnect_loses_relay_log",
     "why_cannot_acknowledge",
 ]
 
@@ -59,8 +61,11 @@ class DurabilityPolicy:
 UNMANAGED = DurabilityPolicy()
 
 
-def why_cannot_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
-    """Return why the replica must not acknowledge, or "" if it can pass all its commits to a new master."""
+def why_cannot_acknowledge(replica: Instance, master: Instance, policy: DurabilityPolicy) -> str:
+    """Return why the replica must not acknowledge, or "" if it can pass all its commits to a new master.
+
+    A stopped SQL thread only postpones that, so such a replica is the last choice but is not excluded.
+    """
     checks = (
         (not replica.semi_sync_available, "lacks the semi-sync plugins"),
         (policy.uses_priorities and replica.semi_sync_priority <= 0, "has semi-sync priority 0"),
@@ -71,9 +76,18 @@ def why_cannot_acknowledge(replica: Instance, policy: DurabilityPolicy) -> str:
             not (replica.log_bin_enabled and replica.log_replica_updates_enabled),
             "does not log replicated writes",
         ),
-        (replica.applier_state is ThreadState.STOPPED, "has a stopped SQL thread"),
+        (
+            reconnect_loses_relay_log(replica, master) and not replica.semi_sync_replica_status,
+            f"has a stopped SQL thread, and would discard transactions that {master.key} has purged",
+        ),
     )
     return next((reason for applies, reason in checks if applies), "")
+
+
+def reconnect_loses_relay_log(replica: Instance, source: Instance) -> bool:
+    """Return whether restarting the IO thread, as enabling semi-sync needs, drops irreplaceable events."""
+    is_discarded = replica.using_mariadb_gtid and replica.applier_state is ThreadState.STOPPED
+    return is_discarded and needs_purged_logs(replica, source)
 
 
 def is_remote(replica: Instance, master: Instance) -> bool:

@@ -24,6 +24,7 @@ __all__ = [
     "empty_set_for",
     "exclude_originated_on",
     "executed_by",
+    "has_unapplied_events",
     "replica_transactions",
     "start_discards_relay_log",
 ]
@@ -106,6 +107,11 @@ def _without_origins(
         return transactions - transactions  # a binary log position covers only the master's transactions
     uuids = {master.server_uuid, *(replica.master_uuid for replica in replicas), *more} - {"", "No"}
     return transactions.without(uuids)
+
+
+def has_unapplied_events(replica: Instance) -> bool:
+    held = replica_transactions(replica, replica, empty_set_for(replica, [replica]))
+    return bool(held.unreadable or held.retrieved - held.executed)
 
 
 def start_discards_relay_log(replica: Instance) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from services.cluster_record.record import MemberState, Role
+from services.model.channel import RELAY_LOG_ERRNOS, ThreadState
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
@@ -16,6 +17,7 @@ __all__ = [
     "copy_completion_commands",
     "errant_or_extra_gtids",
     "executed_or_retrieved",
+    "has_unreadable_relay_log",
     "is_refused_by_source",
     "is_restored_master",
     "missing_on_successor",
@@ -99,6 +101,12 @@ def needs_purged_logs(server: Instance, source: Instance) -> bool:
 
 def is_refused_by_source(replica: Instance) -> bool:
     return replica.last_io_errno in _CANNOT_READ_BINLOG and replica.is_last_check_valid
+
+
+def has_unreadable_relay_log(replica: Instance) -> bool:
+    """Return whether the SQL thread has stopped at a damaged relay log that GTIDs allow to fetch again."""
+    is_damaged = replica.applier_state is ThreadState.STOPPED and replica.last_sql_errno in RELAY_LOG_ERRNOS
+    return is_damaged and (replica.using_oracle_gtid or replica.using_mariadb_gtid)
 
 
 def purged_logs_advice(replica: Instance, source: Instance | None) -> str:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from itertools import islice
 
 import structlog
 
 from services.cluster_record.stored_format import decode_record, encode_record
+from services.model.keys import InstanceKey
 from services.monitoring.cluster_record_tracker import ClusterRecordTracker
 from services.store.cluster_records import ClusterRecordStore
 from services.store.errors import StoreError, StoreNotUpgradedError
@@ -70,3 +72,12 @@ class ClusterRecordSync:
             return  # until the upgrade, each node maintains the records in memory from its own polls
         except StoreError as error:
             _log.warning("failed to store cluster records", reason=str(error))
+
+    async def require(self, master: InstanceKey, gtids: str) -> None:
+        """Add to a cluster's required GTIDs, and store its record at once. Raises StoreError."""
+        await self.read(acts=True)
+        async with self._lock:
+            if cluster_id := self._tracker.require(master, gtids, time.monotonic()):
+                text = encode_record(self._tracker.records[cluster_id])
+                await self._store.put([(cluster_id, text)])
+                self._stored[cluster_id] = hash(text)

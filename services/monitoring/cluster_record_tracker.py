@@ -46,6 +46,7 @@ class ClusterRecordTracker:
         """The ids of the clusters that await an update, each with whether its GTID set is due."""
         self._known, self._identities = known, identities
         self._pending: dict[str, Pending] = {}
+        self._required_at: dict[str, float] = {}
         self._stale: set[str] = set()
         self._polled: set[InstanceKey] = set()
         self._before_reset: dict[InstanceKey, Instance] = {}
@@ -80,6 +81,18 @@ class ClusterRecordTracker:
                 self.unsaved[cluster_id] = None
                 self._stale.add(cluster_id)
 
+    def require(self, master: InstanceKey, gtids: str, now: float) -> str:
+        """Add transactions that a replica acknowledged and will discard. Return the cluster's id, or ""."""
+        server = self._known.all.get(master)
+        for cluster_id, record in self.records.items():
+            if record.master == master and server is not None:
+                self._required_at[cluster_id] = now
+                self._put(cluster_id, _with_required(record, server, gtids))
+                self.unsaved[cluster_id] = None
+                self._known.analysis.again(master)
+                return cluster_id
+        return ""
+
     def forget(self, keys: Collection[InstanceKey]) -> None:
         """Remove forgotten members at once, so that discovering one again makes it a server of its own."""
         for cluster_id, record in list(self.records.items()):
@@ -102,6 +115,7 @@ class ClusterRecordTracker:
             self._put(cluster_id, NO_CLUSTER_RECORD)
             del self.records[cluster_id]
             self._pending.pop(cluster_id, None)
+            self._required_at.pop(cluster_id, None)
             self.unsaved.pop(cluster_id, None)
         self._stale.update(
             identity.id
@@ -149,6 +163,8 @@ class ClusterRecordTracker:
         record, pending = update_cluster_record(
             before, master, topology, self._pending.pop(cluster_id, {}), role
         )
+        if master.seen_at < self._required_at.get(cluster_id, 0.0):  # that poll cannot show them as lost
+            record = _with_required(record, master, before.required_gtids)
         if pending:
             self._pending[cluster_id] = pending
             self._known.analysis.again(master.key)  # its findings depend on servers in other clusters
@@ -179,6 +195,11 @@ class ClusterRecordTracker:
         master = self._known.all.get(record.master)
         if master is not None and master.cluster_record is not record:
             self._known.put(with_fields(master, {"cluster_record": record}))
+
+
+def _with_required(record: ClusterRecord, master: Instance, gtids: str) -> ClusterRecord:
+    required = parse_gtids_for(master, record.required_gtids) | parse_gtids_for(master, gtids)
+    return replace(record, required_gtids=required.single_line())
 
 
 def _cluster_ids(topology: Topology, keys: Iterable[InstanceKey]) -> Iterable[str]:

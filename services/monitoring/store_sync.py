@@ -270,6 +270,9 @@ class StoreSync:
         if self.acts:
             await self._cluster_records.write()
 
+    async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
+        await self._cluster_records.require(master, gtids)
+
     async def identify(self, topology: Topology) -> None:
         """Store new servers, and assign an identity to each cluster that has none."""
         if self._in_raft and self.acts:

@@ -24,6 +24,7 @@ from services.planning.step_options import (
     OldMasterOptions,
     PurgeOptions,
     ReadOnlyOptions,
+    RefetchOptions,
     RejoinOptions,
     RelayLogOptions,
     RepointOptions,
@@ -120,6 +121,12 @@ class StepKind(str, Enum):
     START_SCHEDULER = "start-scheduler", NoOptions, _REPLICATION, Undo.NOTHING
     ENABLE_EVENTS = "enable-events", EventOptions, (Ability.EVENTS,), Undo.NOTHING
     CHECK_NO_EXTRA = "check-no-extra", NoOptions, _REPLICATION, Undo.NOTHING
+    REFETCH_RELAY_LOG = (
+        "refetch-relay-log",
+        RefetchOptions,
+        (Ability.REPLICATION, Ability.RELOAD),
+        Undo.THREADS,
+    )
 
     # External sources and groups
     ATTACH_EXTERNAL = "attach-external", ExternalOptions, (Ability.REPLICATION, Ability.RELOAD), Undo.NOTHING

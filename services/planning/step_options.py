@@ -37,6 +37,7 @@ __all__ = [
     "OldMasterOptions",
     "PurgeOptions",
     "ReadOnlyOptions",
+    "RefetchOptions",
     "RejoinOptions",
     "RelayLogOptions",
     "RepointOptions",
@@ -201,6 +202,14 @@ class RelayLogOptions(_Flags):
     """Apply the whole relay log, even if the source could send it again."""
 
     WORDS: ClassVar = {"applies_all": "all"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RefetchOptions(_Flags):
+    may_have_acknowledged: bool = False
+    """The relay log may hold acknowledged commits, which a failover must find on another server."""
+
+    WORDS: ClassVar = {"may_have_acknowledged": "may-have-acknowledged"}
 
 
 @dataclass(frozen=True, slots=True)

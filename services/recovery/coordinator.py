@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Collection
-from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
@@ -158,7 +157,7 @@ class Coordinator:
             if mandate is not None:
                 self._reason_events.report(view, finding, why)
         if mandate is not None:
-            self._detections.consider(replace(view, findings=self._member_views.without_unconfirmed(current)))
+            self._detections.consider(view, self._member_views.without_unconfirmed(current))
             if self._failovers.may_start(view) and may_prepare:
                 self._ready.consider(view, mandate)
                 self._dump_threads.consider(view, mandate)

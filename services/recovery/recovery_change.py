@@ -6,13 +6,13 @@ import asyncio
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import structlog
 
 from services.analysis import ReplicationAnalysis
-from services.changes.change import Change, ChangeRun
+from services.changes.change import Change, ChangeRun, Conclusion
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.hooks import build_hook_context
@@ -117,6 +117,14 @@ class RecoveryChange(Change):
         )
         for reason in self.finding.reasons:
             await run.journal.note(Note.of(NoteCode.EVIDENCE, f"{code}: {reason}", text=reason))
+
+    def without_repeated_hooks(self, conclusion: Conclusion) -> Conclusion:
+        """Skip the post hooks of an automatic retry that failed for the same reason as the last attempt."""
+        result = conclusion.for_hooks
+        if result is None or result.has_successor:
+            return conclusion
+        is_new = self.context.detections.is_new_outcome(self.subject, result)
+        return conclusion if is_new or not self.is_automatic else replace(conclusion, for_hooks=None)
 
     async def abort_if_reachable(self, run: ChangeRun, hook_seconds: float) -> None:
         """Abort if the server came back during the hooks, unless it is read-only and so takes no writes."""

@@ -120,6 +120,7 @@ _WARNING_LABELS = {
     AnalysisCode.MASTER_LOST_DATA: "Lacks transactions that its replicas have",
     AnalysisCode.UNPROTECTED_MASTER: "Is unprotected: automatic failover is off",
     AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
+    AnalysisCode.ACKNOWLEDGER_STOPPED: "Depends on a replica whose SQL thread is stopped",
     AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",
     AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, but is not the master",
     AnalysisCode.EXTERNAL_SOURCE: "Has a problem with its external source",

@@ -16,6 +16,7 @@ from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
 from services.changes.failover.interrupted_promotion import promoted_candidate
 from services.changes.failover.replica_reads import (
+    describe_blocked_replicas,
     externally_moved_replicas,
     reread_replicas,
     wait_semi_sync_resumed,
@@ -153,6 +154,7 @@ class DeadMasterRecovery(Supervisor):
         for _ in range(3 * len(self._frozen.reachable) + 2):
             plan = await self._decide()
             if isinstance(plan, Refusal):
+                plan = await self._with_blockers(plan)
                 await self._env.journal.note(Note.of(NoteCode.RANKED, f"no server is promoted: {plan}"))
                 return await self._abandon(refusal=plan)
             before = self._frozen
@@ -172,6 +174,13 @@ class DeadMasterRecovery(Supervisor):
                     self._policy, error.step, error.reason, is_slow=is_slow, is_own_fault=is_down
                 )
         return await self._abandon(error="no candidate could be prepared")
+
+    async def _with_blockers(self, refusal: Refusal) -> Refusal:
+        policy = self._policy
+        stalled = {*policy.undrainable, *policy.unfit, *(peer.key for peer in self._frozen.unreachable)}
+        blockers = await describe_blocked_replicas(self._env, stalled)
+        reason = "; ".join(filter(None, (refusal.reason, blockers)))
+        return replace(refusal, cause=replace(refusal.cause, text=reason))
 
     async def _decide(self) -> FailoverPlan | Refusal:
         self._check_forced()

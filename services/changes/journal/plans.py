@@ -37,6 +37,11 @@ __all__ = [
 
 PLAN_KIND, OPERATION_KIND = "plan", "operation"
 """The kinds of the entries that hold a plan as JSON. Their step number is that of the plan's first step."""
+_STORED_AS = {
+    StepKind.DISABLE_EVENTS: StepKind.STOP_SCHEDULER,
+    StepKind.REFETCH_RELAY_LOG: StepKind.START_REPLICATION,
+}
+"""Kinds that earlier releases lack, and what those run instead. The argument begins with the real kind."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -169,8 +174,9 @@ def _encode_step(step: Step) -> dict[str, Any]:
     values: dict[str, Any] = msgspec.to_builtins(step)
     del values["options"]
     values["argument"] = step.options.encode()
-    if step.kind is StepKind.DISABLE_EVENTS:  # the previous release stops the scheduler instead
-        values.update(kind=StepKind.STOP_SCHEDULER.value, argument=step.kind.value)
+    if step.kind in _STORED_AS:
+        argument = f"{step.kind.value} {values['argument']}".rstrip()
+        values.update(kind=_STORED_AS[step.kind].value, argument=argument)
     return values
 
 
@@ -182,8 +188,9 @@ def decode_steps(encoded: Iterable[Mapping[str, Any]]) -> tuple[Step, ...]:
 def _decode_step(encoded: Mapping[str, Any]) -> Step:
     values = dict(encoded)
     argument = values.pop("argument", "")
-    disables_events = values["kind"] == StepKind.STOP_SCHEDULER and argument == StepKind.DISABLE_EVENTS
-    kind = KINDS_BY_NAME.get(argument if disables_events else values["kind"])
+    kind, named = KINDS_BY_NAME.get(values["kind"]), KINDS_BY_NAME.get(argument.partition(" ")[0])
+    if named in _STORED_AS and _STORED_AS[named] is kind:
+        kind = named
     if kind is None:
         raise ValueError(f"unknown kind of step: {values['kind']}")
     values.update(

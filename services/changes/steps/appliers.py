@@ -11,6 +11,7 @@ from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.blocked_replicas import LOCK_WAIT, is_applier
 from services.changes.steps.relay_logs import channel_of, relay_log_positions, start_would_discard
 from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.mysql.connection import Connection, Row
@@ -28,7 +29,6 @@ _PROBE_SECONDS = 1.0
 _BUSY_SECONDS = 5.0
 """The time that a busy applier is given to finish its transaction before it is killed."""
 _BLOCKED_SECONDS = 2.0
-_LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
 _ACK_WAIT = re.compile("Waiting for semi-sync ACK")
 _URGENT_KINDS = frozenset(
     {
@@ -37,6 +37,7 @@ _URGENT_KINDS = frozenset(
         StepKind.ABORT_APPLIER,
         StepKind.DRAIN,
         StepKind.DETACH_EXTERNAL,
+        StepKind.RESTORE_SOURCE,
     }
 )
 
@@ -80,7 +81,7 @@ async def _kill_applier(step: Step, session: FencedSession, stopping: asyncio.Ta
     second, deadline = await session.second_session(), time.monotonic() + _BUSY_SECONDS
     try:
         while not stopping.done():
-            threads = [row for row in await second.read("SHOW PROCESSLIST") if _is_applier(row, session)]
+            threads = [row for row in await second.read("SHOW PROCESSLIST") if is_applier(row, session)]
             if all(map(_is_waiting, threads)) or time.monotonic() > deadline:
                 for row in threads:
                     with contextlib.suppress(StatementError):  # workers exit with their coordinator
@@ -90,16 +91,6 @@ async def _kill_applier(step: Step, session: FencedSession, stopping: asyncio.Ta
             await asyncio.wait({stopping}, timeout=_CHECK_SECONDS)
     finally:
         await second.close()
-
-
-def _is_applier(row: Row, session: FencedSession) -> bool:
-    if session.dialect.mariadb:
-        return row["Command"] in ("Slave_SQL", "Slave_worker")
-    return (
-        row["User"] == "system user"
-        and row["Command"] in ("Connect", "Query")
-        and "wsrep" not in str(row["State"])
-    )
 
 
 def _is_waiting(row: Row) -> bool:
@@ -116,12 +107,12 @@ async def check_applier_not_blocked(
     A blocked thread cannot catch up, and a STOP would hang and take effect long after the operation ended.
     """
     deadline = time.monotonic() + _BLOCKED_SECONDS
-    fixes = {_LOCK_WAIT: "release that lock"} if by_lock else {}
+    fixes = {LOCK_WAIT: "release that lock"} if by_lock else {}
     if by_semi_sync:
         fixes[_ACK_WAIT] = f"first run `orchestray -c disable-semi-sync-master -i {session.key}`"
     while fixes and not session.several_channels:
         threads = await session.read("SHOW PROCESSLIST")
-        states = [str(row["State"]) for row in threads if _is_applier(row, session)]
+        states = [str(row["State"]) for row in threads if is_applier(row, session)]
         if any("commit" in state.lower() for state in states):  # it may be queued behind a client's commit
             states += filter(_ACK_WAIT.match, (str(row["State"]) for row in threads))
         blocked = [f"({state}): {fix}" for wait, fix in fixes.items() for state in filter(wait.match, states)]

@@ -8,9 +8,18 @@ import time
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.blocked_replicas import check_no_waiting_stop
 from services.changes.steps.channel_settings import UNREADABLE_CHANNEL
 from services.changes.steps.fencing import fence, kill_waiting_writers
-from services.changes.steps.relay_logs import channel_of, start_would_discard
+from services.changes.steps.relay_logs import (
+    channel_and_executed,
+    channel_of,
+    is_applier_behind,
+    parse_set,
+    replicates_by_gtid,
+    retrieved_by,
+    start_would_discard,
+)
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.changes.steps.source_names import source_of
 from services.mysql.connection import Row
@@ -21,10 +30,13 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, PurgeOptions, ReadOnlyOptions, SemiSyncOptions
 
-__all__ = ["restart_receiver", "semi_sync_source_off", "set_semi_sync_replica"]
+__all__ = ["restart_receiver", "semi_sync_source_off", "set_semi_sync_replica", "wait_until_steady"]
 
 _UNKNOWN_VARIABLE = 1193
 _RUNNING_SECONDS = 1.0
+_STEADY_SECONDS = 0.2
+"""An IO thread fetches the first events, or is rejected by its source, within this time."""
+_THREADS = ("Replica_IO_Running", "Replica_SQL_Running")
 _FLUSH_SECONDS = 10.0
 _SOURCE_SIDE = ("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled")
 _REPLICA_SIDE = ("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled")
@@ -87,16 +99,40 @@ async def start_replication(step: Step, env: Environment) -> None:
         raise StepFailedError(
             step, f"{error}; if its relay log is missing, reset the channel with `{command}`, then start it"
         ) from None
-    await _wait_running(step, env, session, "Replica_IO_Running", "Replica_SQL_Running")
+    await wait_until_steady(step, env, session)
 
 
-async def _wait_running(step: Step, env: Environment, session: FencedSession, *threads: str) -> None:
-    deadline, backoff = time.monotonic() + _RUNNING_SECONDS, env.timing.polling()
+async def wait_until_steady(
+    step: Step, env: Environment, session: FencedSession, connect_seconds: float = _RUNNING_SECONDS
+) -> None:
+    """Wait until both threads run, and fail if one stops again at once, as at a transaction that failed."""
+    await _wait_running(step, env, session, *_THREADS, seconds=connect_seconds)
+    began, backoff = time.monotonic(), env.timing.polling()
+    while (waited := time.monotonic() - began) < _RUNNING_SECONDS:
+        await asyncio.sleep(backoff.next())
+        channel, executed = await channel_and_executed(session)
+        if channel is None or any(channel[thread] == "No" for thread in _THREADS):
+            raise _not_running(step, channel)
+        has_work = parse_set(session, retrieved_by(channel)) - executed or (
+            not replicates_by_gtid(session, channel) and is_applier_behind(channel)
+        )
+        if waited > _STEADY_SECONDS and (not has_work or int(channel["SQL_Delay"])):
+            return
+
+
+async def _wait_running(
+    step: Step, env: Environment, session: FencedSession, *threads: str, seconds: float = _RUNNING_SECONDS
+) -> None:
+    deadline, backoff = time.monotonic() + seconds, env.timing.polling()
     while not _are_running(channel := await channel_of(session), threads):
         if time.monotonic() > deadline:
-            error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
-            raise StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}")
+            raise _not_running(step, channel)
         await asyncio.sleep(backoff.next())
+
+
+def _not_running(step: Step, channel: Row | None) -> StepFailedError:
+    error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
+    return StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}")
 
 
 def _are_running(channel: Row | None, threads: tuple[str, ...]) -> bool:
@@ -118,6 +154,7 @@ async def restart_receiver(step: Step, env: Environment) -> None:
     channel, dialect = await channel_of(session), session.dialect
     if channel is None:
         return
+    await check_no_waiting_stop(step, session)
     if dialect.mariadb and channel.get("Using_Gtid") != "No" and channel["Replica_SQL_Running"] != "Yes":
         lost = await why_relay_log_needed(env, session)
         if lost:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.blocked_replicas import check_no_waiting_stop
 from services.changes.steps.channel_settings import at_executed_position, change_source, start_statements
 from services.changes.steps.relay_logs import channel_of, executed_on, has_backlog
 from services.changes.steps.source_names import source_of
@@ -27,6 +28,7 @@ async def detach(step: Step, env: Environment) -> None:
     channel = await channel_of(session)
     if channel is None or source_of(channel, env) != step.source:
         return
+    await check_no_waiting_stop(step, session)
     detached, number = InstanceKey(f"//{channel['Source_Host']}", step.source.port), str(step.number)
     has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
     applies = channel["Replica_SQL_Running"] == "Yes"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 
 from services.changes.environment import Environment
@@ -16,6 +15,7 @@ from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
     executed_on,
+    logged_gtids,
     parse_set,
     retrieved_by,
 )
@@ -211,7 +211,7 @@ async def rejoin(step: Step, env: Environment) -> None:
     if not await session.is_read_only():
         raise StepFailedError(step, "it is writable")
     executed = await executed_on(session)
-    theirs = await _logged_gtids(await env.sessions.on(step.source))
+    theirs = await logged_gtids(await env.sessions.on(step.source))
     if errant := await _missing_on_source(session, executed, theirs):
         raise StepFailedError(
             step, f"it has {pluralize(errant.count, 'transaction')} that {step.source} lacks: {errant}"
@@ -250,15 +250,7 @@ async def check_no_extra(step: Step, env: Environment) -> None:
         held = held | parse_set(session, retrieved_by(channel))
     if (
         extra := held
-        - await _logged_gtids(await env.sessions.on(step.source))
+        - await logged_gtids(await env.sessions.on(step.source))
         - parse_set(session, step.gtid_set)
     ):
         raise StepFailedError(step, f"it has transactions that {step.source} lacks: {extra}")
-
-
-async def _logged_gtids(master: FencedSession) -> TransactionSet:
-    """Return the executed transactions plus those waiting for semi-sync, which replicas may already have."""
-    if master.dialect.mariadb:
-        return await executed_on(master)
-    (row,) = await master.read("SELECT @@global.gtid_owned AS owned")  # read first, so no commit is missed
-    return parse_set(master, re.sub(r"#\d+", "", row["owned"] or "")) | await executed_on(master)

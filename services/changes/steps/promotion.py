@@ -11,6 +11,7 @@ from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import MasterReachableError, StepFailedError, StillReadOnlyError
 from services.changes.steps.actions import implements
 from services.changes.steps.appliers import stop_both_threads
+from services.changes.steps.blocked_replicas import check_no_waiting_stop
 from services.changes.steps.by_position import check_binlog_end
 from services.changes.steps.channel_settings import ChannelState, read_channel
 from services.changes.steps.draining import wait_executed
@@ -27,6 +28,7 @@ from services.changes.steps.relay_logs import (
     retrieved_by,
 )
 from services.changes.steps.replication_account import ChannelTemplate
+from services.model.holdings import has_unapplied_events
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
@@ -64,6 +66,8 @@ async def stop_receiver(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     options = step.options_as(ApplierOptions)
     await await_attempt(session)
+    if step.instance not in env.state.before or has_unapplied_events(env.state.before[step.instance]):
+        await check_no_waiting_stop(step, session)
     if options.starts_applier:
         await keep_applier_running(step, session)
     elif session.dialect.mariadb and not options.even_if_stalled:

@@ -7,6 +7,7 @@ stopped. MySQL discards it at a CHANGE while both threads are stopped.
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Callable
 
@@ -32,6 +33,7 @@ __all__ = [
     "has_backlog",
     "is_applier_behind",
     "keep_applier_running",
+    "logged_gtids",
     "parse_set",
     "purged_on",
     "read_position",
@@ -72,6 +74,14 @@ def _executed_query(session: FencedSession) -> str:
 async def executed_on(session: FencedSession) -> TransactionSet:
     rows = await session.read(_executed_query(session))
     return parse_set(session, rows[0]["executed"])
+
+
+async def logged_gtids(master: FencedSession) -> TransactionSet:
+    """Return the executed transactions plus those waiting for semi-sync, which replicas may already have."""
+    if master.dialect.mariadb:
+        return await executed_on(master)
+    (row,) = await master.read("SELECT @@global.gtid_owned AS owned")  # read first, so no commit is missed
+    return parse_set(master, re.sub(r"#\d+", "", row["owned"] or "")) | await executed_on(master)
 
 
 async def check_relay_log_safe(

@@ -20,13 +20,20 @@ from services.changes.steps.relay_logs import (
     executed_on,
     is_applier_behind,
     keep_applier_running,
+    logged_gtids,
     parse_set,
+    purged_on,
     replicates_by_gtid,
     retrieved_by,
 )
 from services.changes.steps.source_names import source_of
+from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.model.keys import InstanceKey
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.transactions import TransactionSet
+from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
+from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -97,11 +104,37 @@ async def why_relay_log_needed(env: Environment, session: FencedSession) -> str:
     source = InstanceKey(source.hostname.lstrip("/"), source.port)
     try:
         source_session = await env.sessions.on(source)
-        lacking = left - await executed_on(source_session)
-        logs = {str(row["Log_name"]) for row in await source_session.read("SHOW BINARY LOGS")}
+        if lacking := left - await logged_gtids(source_session):
+            return f"{source} does not have {lacking}"
+        purged = await _purged_backlog(source_session, channel, executed, by_gtid=by_gtid)
     except MySQLError as error:
         return f"its source could not be checked for those transactions: {error}"
-    if lacking:
-        return f"{source} does not have {lacking}"
+    return f"{source} has purged {purged}" if purged else ""
+
+
+async def _purged_backlog(
+    source: FencedSession, channel: Row, executed: TransactionSet, *, by_gtid: bool
+) -> str:
+    """Name the transactions or the binary log that the replica would ask for and the source has purged."""
     file = str(channel["Relay_Source_Log_File"] or "")
-    return f"{source} has purged {file}" if file and file not in logs else ""
+    if by_gtid and not source.dialect.mariadb:
+        return str(await purged_on(source) - executed)
+    if by_gtid and not str(channel["Source_Log_File"]).endswith(INNODB_BINLOG_SUFFIX):
+        return await _first_purged_file(source, file or str(channel["Source_Log_File"]), str(executed))
+    logs = {str(row["Log_name"]) for row in await source.read("SHOW BINARY LOGS")}
+    return "" if file in logs else file
+
+
+async def _first_purged_file(mariadb: FencedSession, file: str, position: str) -> str:
+    """Search back from ``file`` for the replica's position. SHOW BINARY LOGS hangs while commits wait."""
+    base, _, digits = file.rpartition(".")
+    history = MariadbGtidSet.parse(str(await executed_on(mariadb)))
+    applied: TransactionSet = MariadbGtidSet.reached(position, history)
+    for number in range(int(digits or 0), 0, -1):
+        name = f"{base}.{number:0{len(digits)}d}"
+        (row,) = await mariadb.read(f"SELECT BINLOG_GTID_POS({quoted_file(name)}, 4) AS start")
+        if row["start"] is None:
+            return name
+        if applied >= parse_set(mariadb, row["start"]):
+            break
+    return ""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.appliers import stop_both_threads
+from services.changes.steps.blocked_replicas import has_waiting_stop
 from services.changes.steps.channel_settings import change_source
 from services.changes.steps.controls import restart_receiver, semi_sync_source_off, set_semi_sync_replica
 from services.changes.steps.promotion import apply_semi_sync_source
@@ -63,7 +65,7 @@ async def restore_semi_sync_replica(step: Step, env: Environment) -> None:
 @implements(StepKind.RESTORE_SOURCE)
 async def restore_source(step: Step, env: Environment) -> None:
     session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
-    await session.act(session.dialect.stop_replica, step=_label(step), timeout=env.timing.stop)
+    await stop_both_threads(step, env, session)
     source = InstanceKey(before.source_host or before.master_key.hostname, before.master_key.port)
     await change_source(step, session, source)
 
@@ -74,6 +76,8 @@ async def restore_threads(step: Step, env: Environment) -> None:
     session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     dialect, label = session.dialect, _label(step)
     await env.sessions.stopped(before.key)
+    if await has_waiting_stop(session):
+        return  # a START would wait for it, and then undo it
     starts = before.receiver_state is not ThreadState.STOPPED or before.applier_state is ThreadState.RUNNING
     held = await start_would_discard(session) if starts else ""
     if held and await why_relay_log_needed(env, session):

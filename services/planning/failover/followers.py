@@ -10,7 +10,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.lossless import too_few_acks_warning, why_not_lossless
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
-from services.model.rejoin_state import rebuild_advice
+from services.model.rejoin_state import has_unreadable_relay_log, rebuild_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
 from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_cannot_follow, why_purged
 from services.planning.eligibility import PromotionPolicy
@@ -32,6 +32,7 @@ __all__ = [
     "is_lossless_failover",
     "plan_followers",
     "planned_semi_sync",
+    "stays_stopped",
 ]
 
 
@@ -64,7 +65,7 @@ def plan_followers(
     # No client saw the surplus transactions commit, and the failed master logged them before sending them.
     # The master's copy can be deleted only through the delete gate.
     may_discard = is_lossless_failover(failed, policy) and not policy.keeps_surplus
-    repointed, left = [], []
+    repointed, left, receiving = [], [], []
     for replica in candidates:
         if replica is chosen:
             continue
@@ -72,7 +73,10 @@ def plan_followers(
             left.append(replica)
         else:
             repointed.append(replica)
-            why = _why_broken(replica, chosen, failed, policy)
+            if not (why := _why_incompatible(replica, chosen, failed, policy)):
+                receiving.append(_as_repointed(replica))
+            if replica.stall is StallReason.BROKEN and not has_unreadable_relay_log(replica.instance):
+                why = f"its SQL thread stopped with error {replica.instance.last_sql_errno}"
         if why:
             lost[replica.key] = why
     followers = Followers(
@@ -84,10 +88,22 @@ def plan_followers(
         Protection.SUSPENDED,
     )
     if policy.apply_promotion and policy.durability.is_managed and was_protected:
-        return _apply_durability(followers, failed, chosen.instance, own, policy)
+        receiving += (peer for peer in own if is_receiving(peer) and peer.key not in followers.lost)
+        return _apply_durability(followers, failed, chosen.instance, own, policy, receiving=receiving)
     if policy.apply_promotion and failed.semi_sync_master_enabled:
         return _inherit_setup(followers, failed, chosen.instance, list(filter(is_receiving, own)), policy)
     return followers
+
+
+def stays_stopped(replica: Instance) -> bool:
+    """Return whether a re-pointed replica's SQL thread stays stopped. Re-pointing replaces the relay log."""
+    return replica.applier_state is ThreadState.STOPPED and not has_unreadable_relay_log(replica)
+
+
+def _as_repointed(replica: Candidate) -> Instance:
+    instance = replica.instance
+    is_restarted = instance.applier_state is ThreadState.STOPPED and not stays_stopped(instance)
+    return replace(instance, applier_state=ThreadState.RUNNING) if is_restarted else instance
 
 
 def _inherit_setup(
@@ -118,14 +134,22 @@ def _inherit_setup(
 
 
 def _apply_durability(
-    followers: Followers, failed: Instance, chosen: Instance, own: Sequence[Instance], policy: PromotionPolicy
+    followers: Followers,
+    failed: Instance,
+    chosen: Instance,
+    own: Sequence[Instance],
+    policy: PromotionPolicy,
+    *,
+    receiving: Sequence[Instance],
 ) -> Followers:
     """Choose the new master's semi-sync replicas and durability record according to the durability policy."""
     durability, full = policy.durability, configured_wait_count(failed)
     repointed = [peer.instance for peer in followers.repointed]
-    healthy = [peer for peer in (*repointed, *filter(is_receiving, own)) if peer.key not in followers.lost]
     able = eligible_semi_sync_replicas(
-        replace(chosen, durability=NO_RECORD if policy.forced else failed.durability), healthy, durability
+        replace(chosen, durability=NO_RECORD if policy.forced else failed.durability),
+        receiving,
+        durability,
+        full,
     )
     acknowledging = able[:full] if durability.is_exact else able
     is_alone = not able and (durability.may_continue or policy.forced)
@@ -196,10 +220,10 @@ def _why_position_unknown(follower: Candidate, chosen: Candidate) -> str:
     )
 
 
-def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy: PromotionPolicy) -> str:
+def _why_incompatible(
+    follower: Candidate, chosen: Candidate, failed: Instance, policy: PromotionPolicy
+) -> str:
     """Return why a re-pointed replica cannot be expected to apply the new master's transactions, or ""."""
-    if follower.stall is StallReason.BROKEN:
-        return f"its SQL thread stopped with error {follower.instance.last_sql_errno}"
     if chosen.instance.has_replication_filters:
         return f"{chosen.key} has replication filters, so their data may differ"
     any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)
@@ -215,7 +239,7 @@ def _semi_sync_candidates(replicas: Sequence[Instance]) -> list[Instance]:
     """
 
     def preference(replica: Instance) -> tuple[object, ...]:
-        is_stalled = replica.sql_delay_seconds > 0 or replica.applier_state is ThreadState.STOPPED
+        is_stalled = replica.sql_delay_seconds > 0 or stays_stopped(replica)
         return not acknowledges(replica), is_stalled or replica.has_replication_filters, replica.key
 
     able = [

@@ -20,6 +20,7 @@ from services.planning.failover.followers import (
     blocked_commits_warning,
     is_lossless_failover,
     plan_followers,
+    stays_stopped,
 )
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.failover.loss import estimate_loss
@@ -255,9 +256,7 @@ def _add_repoints(
             place=place,
             semi_sync_replica=replica.key in acknowledging,
             source_name=chosen.instance.unresolved_hostname,
-            threads=Threads.RECEIVER
-            if replica.instance.applier_state is ThreadState.STOPPED
-            else Threads.DEFAULT,
+            threads=Threads.RECEIVER if stays_stopped(replica.instance) else Threads.DEFAULT,
             options=RepointOptions(discards_surplus=bool(replica.holds & option.abandoned)),
         )
     for replica in followers.left:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from services.model.durability_policy import reconnect_loses_relay_log
 from services.model.holdings import empty_set_for
 from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
@@ -126,6 +127,18 @@ def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
     for applies, text in _SEMI_SYNC_REPLICA_CHECKS:
         if names := [str(replica.key) for replica in replicas if acknowledges(replica) and applies(replica)]:
             yield text.format(", ".join(names))
+    trapped = (
+        peer
+        for peer in replicas
+        if any(
+            reconnect_loses_relay_log(peer, source) for source in (master, *replicas) if source is not peer
+        )
+    )
+    if names := [str(replica.key) for replica in trapped]:
+        yield (
+            f"{', '.join(names)} cannot take over acknowledging commits: reconnecting with a stopped SQL "
+            "thread would discard the relay log, whose transactions another server has purged; start it"
+        )
     if names := [str(server.key) for server in (master, *replicas) if server.sync_binlog not in (None, 1)]:
         yield (
             f"sync_binlog is not 1 on {', '.join(names)}: after a power loss, the binary log there can lack "

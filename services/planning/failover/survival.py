@@ -18,6 +18,7 @@ from services.model.keys import InstanceKey
 from services.model.lossless import why_not_lossless
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.frozen_cluster import is_receiving
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.semi_sync.blocking_check import is_acknowledging
@@ -138,10 +139,9 @@ class _CommitPredictor:
         self._usable = self._acknowledging | {
             replica.key
             for replica in direct
-            if replica.is_last_check_valid
-            and replica.replication_running
+            if is_receiving(replica)
             and not is_excluded_from_automation(replica)
-            and not why_cannot_acknowledge(replica, durability)
+            and not why_cannot_acknowledge(replica, master, durability)
             and (is_remote(replica, master) or not durability.requires_remote_ack(master))
         }
 

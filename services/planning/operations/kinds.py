@@ -16,6 +16,7 @@ from services.planning.operations.review import review_plan
 from services.planning.operations.takeover import plan_takeover
 from services.planning.plan import PLAN_CHANGED, Plan, Refusal
 from services.planning.rejoin.rebuild import REBUILD
+from services.planning.rejoin.refetch import needs_refetch, plan_refetch
 from services.planning.rejoin.rejoin import REJOIN, plan_rejoin, plan_replica_rejoin
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
@@ -110,6 +111,9 @@ def _rejoin_plan(
     servers = Servers(instances, policy.takeover.replication)
     if instance.key in policy.control.deposed or (instance.read_only and not instance.is_replica):
         return plan_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
+    master = next((server for server in instances if server.key == request.other), None)
+    if master is not None and needs_refetch(instance, master):
+        return plan_refetch(instance, master, servers)
     if not instance.is_replica or instance.master_key == request.other:
         return Refusal.because(f"{instance.key} is not a deposed master")
     return plan_replica_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)

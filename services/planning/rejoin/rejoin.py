@@ -25,6 +25,7 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow
 from services.planning.external_sources import detach_external_steps, why_filters_would_return
+from services.planning.failover.followers import stays_stopped
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
@@ -153,7 +154,7 @@ def plan_replica_rejoin(
             f"replicate from {master}",
             source=master,
             source_name=new.unresolved_hostname,
-            threads=threads if threads is Threads.RECEIVER else Threads.DEFAULT,
+            threads=threads if threads is Threads.RECEIVER and stays_stopped(replica) else Threads.DEFAULT,
             options=RepointOptions(discards_surplus=bool(expendable)),
             gtid_set=expendable,
         ),

@@ -17,7 +17,7 @@ from services.model.durability_policy import (
 from services.model.instance import CheckOutcome, Instance
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.server_runs import is_same_run
-from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.failover.frozen_cluster import acknowledges, is_receiving
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import (
@@ -111,20 +111,19 @@ class Situation:
             for replica in self.direct
             if is_acknowledging(replica)
             or (
-                replica.is_last_check_valid
-                and replica.replication_running
+                is_receiving(replica)
+                # Without the master, waiting commits are released by applying the relay log.
+                and (replica.replication_running or not self.is_cut_off)
                 and self.may_join(replica)
                 and (is_urgent or not self.is_lagging(replica))
             )
         ]
+        count = configured_wait_count(master)
         if self.is_stuck:  # The preferred replicas look healthy but do not acknowledge.
-            return eligible_semi_sync_replicas(
-                master,
-                ready,
-                policy if policy.requires_remote_ack(master) else replace(policy, name="lossless"),
-            )
-        chosen = eligible_semi_sync_replicas(master, ready, policy)
-        return chosen[: configured_wait_count(master)] if policy.is_exact else chosen
+            anywhere = policy if policy.requires_remote_ack(master) else replace(policy, name="lossless")
+            return eligible_semi_sync_replicas(master, ready, anywhere, count)
+        chosen = eligible_semi_sync_replicas(master, ready, policy, count)
+        return chosen[:count] if policy.is_exact else chosen
 
     def _lost_setting_on_restart(self, replica: Instance) -> bool:
         """Return whether a restart, rather than a DBA, has disabled semi-sync on a recorded replica."""

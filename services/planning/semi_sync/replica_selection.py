@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from services.model.durability_policy import DurabilityPolicy, is_remote, why_cannot_acknowledge
-from services.model.instance import Instance
+from services.model.instance import Instance, ThreadState
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import promotion_rule_rank
@@ -37,16 +37,25 @@ def sort_by_preference(replicas: Iterable[Instance]) -> list[Instance]:
 
 
 def eligible_semi_sync_replicas(
-    master: Instance, replicas: Iterable[Instance], policy: DurabilityPolicy
+    master: Instance, replicas: Iterable[Instance], policy: DurabilityPolicy, wait_count: int
 ) -> list[Instance]:
-    """Return the replicas that may acknowledge, best first. Under cross-zone, local ones are a fallback."""
+    """Return the replicas that may acknowledge, best first. Under cross-zone, local ones are a fallback.
+
+    Replicas with a stopped SQL thread only make up for a shortage, as a failover may need their relay logs.
+    """
     eligible = sort_by_preference(
-        replica for replica in replicas if not why_cannot_acknowledge(replica, policy)
+        replica for replica in replicas if not why_cannot_acknowledge(replica, master, policy)
     )
-    if not policy.is_cross_zone:
-        return eligible
-    remote = [replica for replica in eligible if is_remote(replica, master)]
-    return remote if remote or policy.requires_remote_ack(master) else eligible
+    applying = [replica for replica in eligible if replica.applier_state is not ThreadState.STOPPED]
+    if policy.is_cross_zone:
+        has_remote = any(is_remote(replica, master) for replica in applying or eligible)
+        if has_remote or policy.requires_remote_ack(master):
+            eligible = [replica for replica in eligible if is_remote(replica, master)]
+            applying = [replica for replica in applying if is_remote(replica, master)]
+    stopped = [replica for replica in eligible if replica.applier_state is ThreadState.STOPPED]
+    # A failover cannot restart a failed thread. Otherwise, one that already acknowledges stays.
+    stopped.sort(key=lambda replica: (bool(replica.last_sql_errno), not replica.semi_sync_replica_status))
+    return [*applying, *stopped[: max(0, wait_count - len(applying))]]
 
 
 def configured_wait_count(master: Instance) -> int:

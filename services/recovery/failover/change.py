@@ -159,7 +159,8 @@ class Failover(RecoveryChange):
                 below=descendants,
                 read_strays=self._polled_strays,
             )
-        return _build_conclusion(self._shared, run, result, replace(view, strays=self.view.strays))
+        view = replace(view, strays=self.view.strays)
+        return self.without_repeated_hooks(_build_conclusion(self._shared, run, result, view))
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
         return replace(_build_conclusion(self._shared, run, ChangeResult(errors=(why,))), for_hooks=None)

@@ -82,7 +82,9 @@ class RepairChange(RecoveryChange):
         self.left = describe_lost_replicas(result.failures.items())
         conclusion = _conclude(self.context, run, result)
         is_preempted = result.errors and run.lock.stop_reason()  # it restarts after the failover
-        return replace(conclusion, for_hooks=None) if is_preempted else conclusion
+        return (
+            replace(conclusion, for_hooks=None) if is_preempted else self.without_repeated_hooks(conclusion)
+        )
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
         return replace(_conclude(self.context, run, ChangeResult(errors=(why,))), for_hooks=None)

@@ -27,6 +27,7 @@ from services.changes.failover.witness_receiver import (
     set_net_timeout,
     watch,
 )
+from services.changes.steps.blocked_replicas import describe_blockers, has_waiting_stop
 from services.config import Settings
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -90,6 +91,9 @@ class Witnesses:
                 if witness.obstacle or not _keeps_relay_log(session, now):
                     why = witness.obstacle or "its SQL thread is stopped"
                     return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {why}")
+                if now.exec_coordinates != now.read_coordinates and await has_waiting_stop(session):
+                    text = f"{key} gives no evidence: {await describe_blockers(session)}"
+                    return Report(WitnessVerdict.UNKNOWN, text)
                 async with self._saved_net_timeout(cluster_id, session) as net_timeout:
                     await reconnect(session, math.ceil(wait_seconds), is_urgent=is_urgent)
                     times_out_at = time.monotonic() + math.ceil(wait_seconds) + _SETTLE_SECONDS

@@ -176,6 +176,9 @@ class LiveNode:
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
         self.inventory.set_write_state(key, time.monotonic(), is_writable=is_writable)
 
+    async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
+        await self._store_sync.require_gtids(master, gtids)
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         self.inventory.changed(keys, time.monotonic())
         self._spawn(self._synchronise())

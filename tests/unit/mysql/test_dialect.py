@@ -79,9 +79,9 @@ def test_read_only_statements_match_the_flavour_and_version() -> None:
 def test_the_privileges_that_bypass_read_only_depend_on_the_mariadb_version() -> None:
     """Up to 10.10, accounts with SUPER can write. From 12.0.1, no account can."""
     old, new, newest = (dialect_for(f"{v}-MariaDB") for v in ("10.6.1", "10.11.2", "12.0.1"))
-    assert "('SUPER', 'READ_ONLY ADMIN')" in old.accounts_ignoring_read_only
-    assert "('READ_ONLY ADMIN')" in new.accounts_ignoring_read_only
-    assert newest.accounts_ignoring_read_only == ""
+    assert old.privileges_ignoring_read_only == ("READ_ONLY ADMIN", "SUPER")
+    assert new.privileges_ignoring_read_only == ("READ_ONLY ADMIN",)
+    assert newest.privileges_ignoring_read_only == ()
 
 
 def test_the_change_source_statement_matches_the_flavour_and_version() -> None:

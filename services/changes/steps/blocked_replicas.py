@@ -1,0 +1,108 @@
+"""Finds the sessions that block a replica's SQL thread, or the statements that stop its threads.
+
+A STOP REPLICA that waits for the SQL thread makes every later STOP and START wait too. Those survive a KILL,
+and take effect whenever the first one ends, so they must not be sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+
+from services.changes.step_errors import StepFailedError
+from services.mysql.connection import Row
+from services.mysql.errors import StatementError
+from services.mysql.session import FencedSession
+from services.planning.plan import Step
+
+__all__ = ["LOCK_WAIT", "check_no_waiting_stop", "describe_blockers", "has_waiting_stop", "is_applier"]
+
+LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
+_STOP_SECONDS = 1.0
+"""A STOP REPLICA that has waited this long is unlikely to end soon."""
+_CHECK_SECONDS = 0.1
+_MAX_LISTED = 3
+_LOCK_HOLDERS = (
+    "SELECT DISTINCT holder.PROCESSLIST_ID AS id FROM performance_schema.metadata_locks AS wanted "
+    "JOIN performance_schema.metadata_locks AS held ON held.OBJECT_TYPE = wanted.OBJECT_TYPE "
+    "AND held.OBJECT_SCHEMA <=> wanted.OBJECT_SCHEMA AND held.OBJECT_NAME <=> wanted.OBJECT_NAME "
+    "JOIN performance_schema.threads AS waiter ON waiter.THREAD_ID = wanted.OWNER_THREAD_ID "
+    "JOIN performance_schema.threads AS holder ON holder.THREAD_ID = held.OWNER_THREAD_ID "
+    "WHERE wanted.LOCK_STATUS = 'PENDING' AND held.LOCK_STATUS = 'GRANTED' AND waiter.PROCESSLIST_ID IN ({})"
+)
+
+
+def is_applier(row: Row, session: FencedSession) -> bool:
+    if session.dialect.mariadb:
+        return row["Command"] in ("Slave_SQL", "Slave_worker")
+    return (
+        row["User"] == "system user"
+        and row["Command"] in ("Connect", "Query")
+        and "wsrep" not in str(row["State"])
+    )
+
+
+def _waiting_stops(rows: Sequence[Row]) -> list[Row]:
+    """Return the STOP statements that wait for the SQL thread."""
+    return [
+        row
+        for row in rows
+        if str(row["State"]).startswith("Killing ") and "IO_THREAD" not in str(row["Info"])
+    ]
+
+
+async def has_waiting_stop(session: FencedSession) -> bool:
+    """Return whether a STOP keeps waiting for the SQL thread. A recent one is given time to end."""
+    deadline = time.monotonic() + _STOP_SECONDS
+    # The process list does not show the channel, and other channels are not affected.
+    while not session.several_channels and (stops := _waiting_stops(await session.read("SHOW PROCESSLIST"))):
+        if time.monotonic() > deadline or any(int(row["Time"]) > _STOP_SECONDS for row in stops):
+            return True
+        await asyncio.sleep(_CHECK_SECONDS)
+    return False
+
+
+async def check_no_waiting_stop(step: Step, session: FencedSession) -> None:
+    if await has_waiting_stop(session):
+        raise StepFailedError(step, f"its IO thread cannot be stopped: {await describe_blockers(session)}")
+
+
+async def describe_blockers(session: FencedSession) -> str:
+    """Name the sessions that hold up replication, or return "". Their statements may hold secrets."""
+    rows = await session.read("SHOW PROCESSLIST")
+    stops = _waiting_stops(rows)
+    waiting = [row for row in rows if is_applier(row, session) and LOCK_WAIT.match(str(row["State"]))]
+    texts = [f"the STOP REPLICA of {_names(stops)} waits for the SQL thread"] if stops else []
+    if waiting:
+        holders = await _lock_holders(session, [row for row in rows if row not in stops], waiting)
+        texts.append(f"the SQL thread is blocked ({waiting[0]['State']}){holders}")
+    return ", and ".join(texts)
+
+
+async def _lock_holders(session: FencedSession, rows: Sequence[Row], waiting: Sequence[Row]) -> str:
+    """Name the holders of the lock. Without performance_schema, name the sessions that may hold it."""
+    (ours,) = await session.read("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user")
+    clients = [
+        row
+        for row in rows
+        if row["User"] not in ("system user", "event_scheduler")
+        and not str(row["Command"]).startswith("Binlog Dump")
+        and not LOCK_WAIT.match(str(row["State"]))
+    ]
+    with suppress(StatementError):
+        held = await session.read(_LOCK_HOLDERS.format(", ".join(str(int(row["Id"])) for row in waiting)))
+        if holders := [row for row in clients if row["Id"] in {holder["id"] for holder in held}]:
+            return f" by {_names(holders)}"
+    others = sorted(
+        (row for row in clients if row["User"] != ours["user"]), key=lambda row: -int(row["Time"])
+    )
+    return f", probably by {_names(others, ' or ')}" if others else ""
+
+
+def _names(rows: Sequence[Row], separator: str = " and ") -> str:
+    listed = sorted(rows[:_MAX_LISTED], key=lambda row: int(row["Id"]))
+    names = separator.join(f"session {row['Id']} ({row['User']}@{row['Host']})" for row in listed)
+    return names + (f"{separator}others" if len(rows) > _MAX_LISTED else "")
