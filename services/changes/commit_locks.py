@@ -20,7 +20,6 @@ from services.changes.steps.fencing import Client, kill_sessions, list_clients
 from services.model.gtid_text import format_gtids
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.plurals import pluralize
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError
 from services.mysql.exempt_accounts import ExemptAccounts
@@ -136,8 +135,8 @@ class CommitLock:
         if not own or self._at_switch is None:
             return ""
         return (
-            f"{self.key} committed {pluralize(own.count, 'transaction')} after the switch, which the new "
-            f"master lacks: {format_gtids(own)}; {self._suspects()}; route the clients to the new master, "
+            f"{self.key} committed transactions after the switch, which the new master "
+            f"lacks: {format_gtids(own)}; {self._suspects()}; route the clients to the new master, "
             f"save the writes that you need, and run `orchestray -c rebuild -i {self.key} --confirm`"
         )
 

@@ -16,6 +16,7 @@ from services.changes.step_errors import StepFailedError
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
+from services.mysql.statement_kinds import READ_LOCK_STATES
 from services.planning.plan import Step
 
 __all__ = ["LOCK_WAIT", "check_no_waiting_stop", "describe_blockers", "has_waiting_stop", "is_applier"]
@@ -36,8 +37,9 @@ _LOCK_HOLDERS = (
 
 
 def is_applier(row: Row, session: FencedSession) -> bool:
-    if session.dialect.mariadb:
-        return row["Command"] in ("Slave_SQL", "Slave_worker")
+    if session.dialect.mariadb:  # one that was started under a global read lock has no command of its own yet
+        is_starting = row["User"] == "system user" and row["State"] in READ_LOCK_STATES
+        return is_starting or row["Command"] in ("Slave_SQL", "Slave_worker")
     return (
         row["User"] == "system user"
         and row["Command"] in ("Connect", "Query")

@@ -74,8 +74,20 @@ def test_the_options_of_external_channels_only_add_fields_to_the_released_format
     assert released.items() <= current.items()
 
 
+def test_a_refetch_is_journaled_as_a_step_that_earlier_releases_know():
+    typed = options.RefetchOptions(may_have_acknowledged=True)
+    step = Step(number=1, stage=1, kind=StepKind.REFETCH_RELAY_LOG, instance=A, options=typed)
+    (encoded,) = encode_steps([step])
+    assert (encoded.keys(), encoded["kind"]) == (RELEASED_FIELDS, "start-replication")
+    assert decode_steps([encoded]) == (step,)
+
+
 def test_every_family_of_options_has_an_example():
-    examples = {options.ExternalOptions, *(type(typed) for _, typed, _ in RELEASED_ARGUMENTS)}
+    examples = {
+        options.ExternalOptions,
+        options.RefetchOptions,
+        *(type(typed) for _, typed, _ in RELEASED_ARGUMENTS),
+    }
     assert examples == {kind.options for kind in StepKind}
 
 

@@ -202,7 +202,7 @@ def test_a_forced_takeover_skips_incompatible_replicas_and_kills_blocking_transa
     assert [step.options.encode() for step in plan.steps if step.source == master().key] == [
         END_TRANSACTIONS,
         END_TRANSACTIONS,
-        "",
+        "may-stay-unlocked",
     ]
 
 

@@ -1,0 +1,253 @@
+"""Failovers of lossless clusters in which a replica's SQL thread is stopped, has failed or is blocked."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from functools import partial
+
+import pytest
+
+from services.analysis import AnalysisCode
+from services.changes.errors import ChangeRefusedError
+from services.planning.failover.rehearsal import rehearse
+from services.planning.operations.request import OperationRequest
+from services.policies.recovery import promotion_policy
+from services.sandbox.binaries import find_mariadbd, find_mysqld
+from tests.support.changes.dba_actions import commit, execute, is_writable, purge_logs, rows_of
+from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.sick_replicas import (
+    backup_lock,
+    begin_stop,
+    break_applier,
+    channel_of,
+    stop_applier,
+    tear_relay_log,
+    threads_of,
+    waiting_stops,
+)
+from tests.support.nodes.live_node import CLUSTER, live_node
+
+long = pytest.mark.long
+FLAVOURS = [pytest.param(find_mysqld, id="mysql", marks=long), pytest.param(find_mariadbd, id="mariadb")]
+
+
+class Watched:
+    """A cluster under a `DurabilityPolicy`, with a node in the test's event loop."""
+
+    def __init__(self, cluster, node):
+        self.cluster, self.node, self.until = cluster, node, node.until
+        self.master, self.sick, *self.others = cluster.servers
+
+    def acknowledges(self, replica):
+        is_on = replica.status(replica.flavour.to_dialect("Rpl_semi_sync_replica_status")) == "ON"
+        return is_on and threads_of(replica)[0] == "Yes"
+
+    async def settle(self, master, *replicas):
+        def is_settled():
+            seen = self.node.seen(master.key)
+            recorded = set(seen.durability.replicas) & {server.key for server in self.cluster.running}
+            is_protected = seen.durability.is_protected and seen.semi_sync_unbroken
+            return is_protected and recorded == {replica.key for replica in replicas}
+
+        await self.until(lambda: is_settled() and all(map(self.acknowledges, replicas)), 40)
+
+    async def commit(self, master):
+        return await asyncio.to_thread(commit, master)
+
+    async def until_advice(self, server, code):
+        def advice():
+            findings = (finding for view in self.node.views() for finding in view.findings)
+            own = (dict(found.advice) for found in findings if found.analyzed_instance_key == server.key)
+            return next(own, {}).get(code, "")
+
+        await self.until(advice)
+        return advice()
+
+    def rehearsal(self):
+        master, *replicas = (self.node.seen(server.key) for server in self.cluster.servers)
+        return rehearse(CLUSTER, master, replicas, promotion_policy(self.node.settings))
+
+    async def operate(self, name, server):
+        return await self.node.healing.operate(OperationRequest(name=name, key=server.key), self.node.mandate)
+
+
+@contextlib.asynccontextmanager
+async def watched(binary, folder, replicas=2, **settings):
+    with self_healing_cluster(binary, replicas) as cluster:
+        defaults = {
+            "DurabilityPolicy": "lossless",
+            "InstancePollSeconds": 1,
+            "ReplicationCredentialsQuery": cluster.topology.account_query,
+        }
+        async with live_node(cluster.topology, folder, **defaults | settings) as node:
+            setup = Watched(cluster, node)
+            await setup.settle(*cluster.servers)
+            yield setup
+
+
+@pytest.mark.parametrize("sicken", [pytest.param(stop_applier, marks=long), break_applier])
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_a_replica_with_a_stopped_sql_thread_acknowledges_after_a_failover(find, sicken, tmp_path):
+    async with watched(find(), tmp_path) as setup:
+        master, sick, (healthy,) = setup.master, setup.sick, setup.others
+        sicken(master, sick)
+        await setup.settle(master, healthy)
+        applied, rows = rows_of(sick), await setup.commit(master)
+        master.kill()
+        await setup.until(lambda: is_writable(healthy))
+        assert rows | await setup.commit(healthy) <= rows_of(healthy)
+        assert (threads_of(sick), rows_of(sick)) == (("Yes", "No"), applied)
+        advice = await setup.until_advice(healthy, AnalysisCode.ACKNOWLEDGER_STOPPED)
+        assert f"start-replica -i {sick.key}" in advice
+
+
+@long
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_it_replaces_a_lost_replica_and_its_relay_log_counts_in_the_next_failover(find, tmp_path):
+    async with watched(find(), tmp_path, AbsentReplicaSeconds=1) as setup:
+        master, sick, (healthy,) = setup.master, setup.sick, setup.others
+        stop_applier(master, sick)
+        await setup.settle(master, healthy)
+        rows = await setup.commit(master)
+        healthy.kill()
+        await asyncio.to_thread(setup.cluster.write)
+        await setup.settle(master, sick)
+        assert threads_of(sick) == ("Yes", "No")
+        setup.cluster.writers.stop()
+        await setup.until(lambda: any(gone.is_released for gone in setup.node.seen(master.key).departures))
+        master.kill()
+        await setup.until(lambda: is_writable(sick))
+        assert rows | {row for row, _, _ in setup.cluster.writers.acknowledged} <= rows_of(sick)
+
+
+@long
+async def test_mariadb_keeps_a_relay_log_that_cannot_be_fetched_again_and_says_so(mariadbd, tmp_path):
+    async with watched(mariadbd, tmp_path) as setup:
+        master, sick, (healthy,) = setup.master, setup.sick, setup.others
+        stop_applier(master, sick)
+        await setup.settle(master, healthy)
+        rows = await setup.commit(master)
+        await setup.until(lambda: rows <= rows_of(healthy))
+        for server in (master, healthy):
+            await asyncio.to_thread(purge_logs, setup.cluster, server)
+        await setup.until(lambda: "semi-sync replica" in setup.rehearsal().decided.warning)
+        assert "cannot take over acknowledging" in str(setup.rehearsal().caveats)
+        healthy.kill()
+        await setup.until_advice(master, AnalysisCode.COMMITS_BLOCKED)
+        execute(sick, "START REPLICA SQL_THREAD")
+        await setup.until(lambda: rows <= rows_of(sick))
+
+
+@pytest.mark.parametrize(
+    "find",
+    [
+        find_mysqld,
+        pytest.param(find_mariadbd, marks=long),
+        pytest.param(partial(find_mysqld, "5.7"), marks=long),
+        pytest.param(partial(find_mysqld, "8.0"), marks=long),
+    ],
+    ids=["mysql", "mariadb", "5.7", "8.0"],
+)
+async def test_a_torn_relay_log_is_fetched_again_and_the_discard_is_stored_first(find, tmp_path):
+    async with watched(find(), tmp_path, 1, RejoinPolicy="auto") as setup:
+        master, sick = setup.master, setup.sick
+        tear_relay_log(master, sick)
+        last = master.variable("gtid_binlog_pos" if setup.cluster.is_mariadb else "gtid_executed")
+        await setup.until(lambda: threads_of(sick) == ("Yes", "Yes") and rows_of(sick) == rows_of(master))
+        assert f'"lossless_gtids":"{last}"' in (await setup.node.store.cluster_records.load())[CLUSTER]
+        rows = await setup.commit(master)
+        await setup.until(lambda: rows <= rows_of(sick))
+
+
+@long
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_rejoin_repairs_a_torn_relay_log_unless_the_source_cannot_send_it_again(find, tmp_path):
+    async with watched(find(), tmp_path, 3) as setup:
+        master, sick, (doomed, _) = setup.master, setup.sick, setup.others
+        tear_relay_log(master, sick)
+        assert f"rejoin -i {sick.key}" in await setup.until_advice(sick, AnalysisCode.LOST_REPLICA)
+        await setup.operate("rejoin", sick)
+        await setup.until(lambda: rows_of(sick) == rows_of(master))
+
+        tear_relay_log(master, doomed)
+        await asyncio.to_thread(purge_logs, setup.cluster, master)
+        files = set(doomed.data_directory.glob("relay.0*"))
+        with pytest.raises(ChangeRefusedError, match="purged"):
+            await setup.operate("rejoin", doomed)
+        assert files <= set(doomed.data_directory.glob("relay.0*"))
+
+
+@long
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_a_failover_replaces_a_torn_relay_log(find, tmp_path):
+    async with watched(find(), tmp_path) as setup:
+        master, sick, (healthy,) = setup.master, setup.sick, setup.others
+        tear_relay_log(master, sick)
+        await setup.settle(master, healthy)
+        master.kill()
+        await setup.until(lambda: is_writable(healthy))
+        await setup.commit(healthy)
+        await setup.until(lambda: rows_of(sick) == rows_of(healthy))
+
+
+@long
+async def test_a_relay_log_is_fetched_again_only_once_if_the_binary_log_is_damaged(mysqld, tmp_path):
+    async with watched(mysqld, tmp_path, RejoinPolicy="auto", RecoveryRetryMaxSeconds=1) as setup:
+        master, sick = setup.master, setup.sick
+        master.execute("SET GLOBAL binlog_checksum = NONE")  # or the IO thread would reject the event
+        execute(sick, "STOP REPLICA")
+        await setup.commit(master)
+        log = max(master.data_directory.glob("binlog.0*"))
+        rows_event = next(
+            e for e in master.query(f"SHOW BINLOG EVENTS IN '{log.name}'") if "rows" in e["Event_type"]
+        )
+        with log.open("r+b") as file:
+            file.seek(rows_event["Pos"] + 27)
+            file.write(b"\xff\xff")  # the length of its extra data
+        execute(sick, "START REPLICA")
+        await setup.until(lambda: setup.node.messages_containing("already fetched again at this position"), 5)
+        assert len(setup.node.messages_containing(f"rejoin of {sick.key}")) == 1
+
+
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_start_replica_fails_if_the_sql_thread_stops_again(find, tmp_path):
+    async with watched(find(), tmp_path, 1) as setup:
+        row = break_applier(setup.master, setup.sick)
+        with pytest.raises(ChangeRefusedError, match="Replication not running"):
+            await setup.operate("start-replica", setup.sick)
+        assert channel_of(setup.sick)["Last_SQL_Errno"] == 1062
+        assert row in rows_of(setup.sick)
+
+
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_a_refusal_names_the_blocking_sessions_once_and_leaves_no_statement_waiting(find, tmp_path):
+    noted = tmp_path / "noted"
+    hooks = {"PostUnsuccessfulFailoverProcesses": [f"echo failed >>{noted}"], "RecoveryRetryMaxSeconds": 1}
+    async with watched(find(), tmp_path, **hooks) as setup:
+        master, sick, (healthy,) = setup.master, setup.sick, setup.others
+        with backup_lock(sick) as backup:
+            rows = await setup.commit(master)
+            stop = begin_stop(sick)
+            await setup.until(lambda: rows <= rows_of(healthy))
+            master.kill()
+            await setup.until(lambda: len(setup.node.messages_containing("nobody was promoted")) > 2, 40)
+            refusal = setup.node.messages_containing("nobody was promoted")[-1]
+            assert f"on {sick.key}, the STOP REPLICA of session {stop} " in refusal
+            assert f"session {backup} " in refusal
+            assert waiting_stops(sick) == [stop]
+            assert noted.read_text() == "failed\n"
+        await setup.until(lambda: is_writable(healthy))
+        assert rows | await setup.commit(healthy) <= rows_of(healthy)
+
+
+@long
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_a_refusal_names_the_session_that_blocks_the_only_candidate(find, tmp_path):
+    async with watched(find(), tmp_path, 1, ReasonableReplicationLagSeconds=1) as setup:
+        with backup_lock(setup.sick) as backup:
+            rows = await setup.commit(setup.master)
+            setup.master.kill()
+            await setup.until(lambda: setup.node.messages_containing(f"session {backup} (root@localhost"))
+        await setup.until(lambda: is_writable(setup.sick))
+        assert rows <= rows_of(setup.sick)
