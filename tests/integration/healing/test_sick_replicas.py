@@ -131,7 +131,7 @@ async def test_mariadb_keeps_a_relay_log_that_cannot_be_fetched_again_and_says_s
         await setup.until(lambda: rows <= rows_of(healthy))
         for server in (master, healthy):
             await asyncio.to_thread(purge_logs, setup.cluster, server)
-        await setup.until(lambda: "semi-sync replica" in setup.rehearsal().decided.warning)
+        await setup.until(lambda: "will hang" in setup.rehearsal().decided.warning)
         assert "cannot take over acknowledging" in str(setup.rehearsal().caveats)
         healthy.kill()
         await setup.until_advice(master, AnalysisCode.COMMITS_BLOCKED)

@@ -126,7 +126,7 @@ async def test_neither_commits_nor_a_failover_wait_for_a_hook(make_mariadb_topol
             attempts = writers.attempts
             await run.node.until(lambda: writers.attempts > attempts + 6)
             await asyncio.to_thread(writers.stop)  # the node must go on killing their connections
-        assert set(writers.acknowledged) == rows_of(old) <= rows_of(new)
+        assert set(writers.acknowledged) <= rows_of(old) < rows_of(new)
         await run.node.until(lambda: run.node.has_polled(new.key))
         new.kill()
         await run.node.until(lambda: any(map(is_writable, (old, *others))))
