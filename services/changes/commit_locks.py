@@ -40,6 +40,7 @@ _LAPSE_SECONDS = 2.0
 """How long the lock outlasts the leader's lease, which a brief stall of the store interrupts."""
 _QUERY_SECONDS = 1.5
 _FINAL_KILLS = 20
+_LOGGING_IN = frozenset({"unauthenticated user"})
 
 
 class CommitLock:
@@ -136,7 +137,7 @@ class CommitLock:
             return ""
         return (
             f"{self.key} committed transactions after the switch, which the new master "
-            f"lacks: {format_gtids(own)}; {self._suspects()}; route the clients to the new master, "
+            f"may lack: {format_gtids(own)}; {self._suspects()}; route the clients to the new master, "
             f"save the writes that you need, and run `orchestray -c rebuild -i {self.key} --confirm`"
         )
 
@@ -151,7 +152,10 @@ class CommitLock:
         exempt = self.exempt.users
         for users, text in (
             (self._writers, "writes were attempted by"),
-            (self._connected & (self._connected if exempt is None else exempt), "connected accounts:"),
+            (
+                self._connected - _LOGGING_IN if exempt is None else self._connected & exempt,
+                "connected accounts:",
+            ),
         ):
             if users:
                 return "; ".join(filter(None, (f"{text} {', '.join(sorted(users))}", self.exempt.warning)))

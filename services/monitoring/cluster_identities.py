@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
+import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, replace
@@ -41,6 +42,7 @@ from services.store.store import Store
 __all__ = ["ClusterIdentities", "StoredClusters", "deposed_by_others"]
 
 _RECHECK_SECONDS = 3600.0
+_ATTACH_SECONDS = 30.0
 _log = structlog.get_logger(__name__)
 
 
@@ -83,6 +85,7 @@ class ClusterIdentities:
         self._save_polls = save_polls
         self._records: dict[str, StoredCluster] = {}
         self._deposed: tuple[DeposedMaster, ...] = ()
+        self._assumed: dict[DeposedMaster, float] = {}  # deposals that are not stored, and when they expire
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
         self._recovered_at: dict[str, float] = {}  # by cluster id; infinite until the recovery has ended
@@ -115,7 +118,7 @@ class ClusterIdentities:
         """Apply the records unless they predate a promotion. If ``report`` is set, announce promotions."""
         if stored.promotions != self._promotions:
             return
-        before, self._deposed = self.deposed_keys, stored.deposed
+        before, self._deposed = self.deposed_keys, (*stored.deposed, *self._still_assumed(stored))
         known = self._records if self.acts else {}  # the leader deletes explicitly; others mirror the store
         self._records = {**known, **{record.id: record for record in stored.records}}
         if not self.acts:
@@ -123,6 +126,20 @@ class ClusterIdentities:
             self._apply_promotions(fresh)
             self._report_promotions(fresh if report else ())
         self._publish()
+
+    def _still_assumed(self, stored: StoredClusters) -> tuple[DeposedMaster, ...]:
+        """Return the old masters that a takeover has neither attached nor deposed yet.
+
+        Without a source they would become clusters of their own, which a finding advises to make writable.
+        """
+        settled = {*(entry.key for entry in stored.deposed), *(entry.master_key for entry in stored.records)}
+        self._assumed = {
+            entry: until
+            for entry, until in self._assumed.items()
+            if entry in self._deposed and entry.key not in settled and time.monotonic() < until
+            if (server := self._inventory.instances.get(entry.key)) is not None and not server.is_replica
+        }
+        return tuple(self._assumed)
 
     def apply_promotions(self) -> None:
         """Apply recorded promotions to the inventory, because stored poll results may predate them."""
@@ -429,6 +446,7 @@ class ClusterIdentities:
                 cluster_id=cluster_id, key=failed, deposed_at=utc_now(), until="", term=0, recovery_uid=""
             )
             self._deposed = (*self._deposed, deposed)
+            self._assumed[deposed] = time.monotonic() + _ATTACH_SECONDS
         self._inventory.promoted(successor, failed)
         self._publish()
 

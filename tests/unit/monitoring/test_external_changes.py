@@ -310,3 +310,37 @@ async def test_a_manual_switch_keeps_its_cluster_if_a_detached_replica_follows_t
 
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
     assert not any(f"the old master {detached}" in message for message in node.messages)
+
+
+async def test_the_old_master_of_a_takeover_forms_no_cluster_before_it_has_a_channel(
+    node: StoreSyncNode,
+) -> None:
+    await node.store.clusters.create(StoredCluster(id=CLUSTER, master_key=OLD))
+    await node.store_sync.synchronise()
+    await node.observe(master(OLD), replica(NEW))
+    await node.store.clusters.promote(CLUSTER, expected=OLD, master=NEW, at=UTC, term=1, deposed=None)
+    node.store_sync.clusters.promoted(CLUSTER, OLD, NEW)
+    await node.observe(replace(master(OLD), read_only=True), master(NEW), now=2.0)
+
+    await node.store_sync.synchronise()
+    await node.store_sync.identify(node.inventory.topology(2.0))
+    assert await node.master() == NEW
+    assert node.inventory.topology(2.0).cluster_of(OLD).is_fragment
+
+    await node.observe(replace(replica(OLD), master_key=NEW), now=3.0)
+    await node.store_sync.synchronise()
+    assert not node.store_sync.clusters.deposed_keys
+
+
+async def test_required_gtids_are_stored_at_once_and_outlast_an_older_poll(node: StoreSyncNode) -> None:
+    await node.start()
+    origin = "00000000-0000-0000-0000-000000000001"
+    await node.observe(replace(master(NEW), executed_gtid_set=f"{origin}:1-5"))
+    node.inventory.cluster_records.update(1.0)
+
+    await node.store_sync.require_gtids(NEW, f"{origin}:1-9")
+    node.inventory.cluster_records.polled(master(NEW), master(NEW))
+    node.inventory.cluster_records.update(2.0)
+
+    assert node.inventory.instances[NEW].cluster_record.required_gtids == f"{origin}:1-9"
+    assert f"{origin}:1-9" in (await node.store.cluster_records.load())[CLUSTER]
