@@ -18,7 +18,7 @@ REPLICAS = {
     "b": {**STOPPED, "last_sql_errno": 1062},
     "c": STOPPED,
     "d": {**STOPPED, "sql_delay_seconds": 60},
-    "r": {**STOPPED, "data_center": "remote"},
+    "e": {**STOPPED, "data_center": "remote"},
 }
 
 
@@ -30,8 +30,8 @@ REPLICAS = {
         ("bc", LOSSLESS, 1, "c"),
         ("b", LOSSLESS, 1, "b"),
         ("d", LOSSLESS, 1, ""),
-        ("ar", CROSS_ZONE, 1, "a"),
-        ("cr", CROSS_ZONE, 1, "r"),
+        ("ae", CROSS_ZONE, 1, "a"),
+        ("ce", CROSS_ZONE, 1, "e"),
     ],
 )
 def test_a_stopped_replica_only_makes_up_for_a_shortage(names, policy, wait_count, expected):
