@@ -45,6 +45,8 @@ _SETTING_COLUMNS = re.compile(
     r"|Replica_heartbeat_period"
 )
 _IDENTITY_COLUMNS = frozenset({"HOST", "PORT", "CHANNEL_NAME"})
+_PUBLIC_KEY_COLUMNS = frozenset({"Get_Source_public_key", "GET_PUBLIC_KEY"})
+"""The setting that a change of source enables, and reports, if the login needs it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +153,7 @@ async def check_settings(step: Step, session: FencedSession, before: ChannelStat
     changed = [
         f"{name} changed from {value!r} to {now.get(name)!r}"
         for name, value in before.settings.items()
-        if now.get(name) != value
+        if now.get(name) != value and name not in _PUBLIC_KEY_COLUMNS
     ]
     if changed:
         raise StepFailedError(step, f"changing its source also altered other settings: {'; '.join(changed)}")

@@ -12,6 +12,7 @@ from services.changes.steps.actions import implements
 from services.changes.steps.applier_progress import Progress
 from services.changes.steps.appliers import start_without_delay
 from services.changes.steps.by_position import wait_relay_log_executed
+from services.changes.steps.public_key import retry_with_public_key
 from services.changes.steps.relay_logs import channel_of, executed_on, parse_set, read_position
 from services.model.channel import OFFLINE_ERRNOS
 from services.mysql.session import FencedSession
@@ -51,6 +52,8 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
         if channel is None:
             raise StepFailedError(step, "it no longer has a replication channel")
         covering = step.kind is StepKind.COVER
+        if covering and await retry_with_public_key(step, env, session, channel):
+            continue
         has_failed = channel["Replica_IO_Running"] == "No" and int(channel["Last_IO_Errno"])
         if covering and (has_failed or int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS):
             raise StepFailedError(step, f"it cannot read from {step.source}: {channel['Last_IO_Error']!r}")

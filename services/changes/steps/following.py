@@ -12,6 +12,7 @@ from services.changes.steps.channel_settings import at_position, change_source, 
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.promotion import forget_source, set_semi_sync_replica
+from services.changes.steps.public_key import public_key_options, report_key_request
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -91,11 +92,12 @@ async def _create_channel(step: Step, env: Environment, model: InstanceKey) -> N
     if step.semi_sync_replica:
         await set_semi_sync_replica(step, session)
     options = {**template.options, **await _start_options(step, env, session), **template.account.options}
-    if options.get("SSL") != "1" and "PUBLIC_KEY_PATH" not in options:
-        options["GET_PUBLIC_KEY"] = "1"  # the new source may not have cached the account's password yet
+    key = public_key_options(session, options)  # the new source may not have cached the password yet
     await change_source(
-        step, session, await source_endpoint(step, env), options, then=[session.dialect.start_replica]
+        step, session, await source_endpoint(step, env), options | key, then=[session.dialect.start_replica]
     )
+    if key:
+        await report_key_request(step, env, session)
 
 
 async def _start_options(step: Step, env: Environment, session: FencedSession) -> dict[str, str]:

@@ -20,6 +20,7 @@ from services.changes.steps.channel_settings import (
     start_statements,
 )
 from services.changes.steps.draining import wait_executed
+from services.changes.steps.public_key import public_key_options, report_key_request, retry_with_public_key
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -79,7 +80,11 @@ async def point_and_start(
             await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         if step.kind is StepKind.REPOINT:
             await check_relay_log_safe(step, env.sessions, session, channel, known.executed)
-    await change_source(step, session, source, position, known=known, then=start)
+    # An IO thread that stays stopped cannot show whether its login needs the key.
+    key = {} if step.starts_receiver else public_key_options(session, known.connection_options)
+    await change_source(step, session, source, position | key, known=known, then=start)
+    if key:
+        await report_key_request(step, env, session)
 
 
 async def _stop_before_surplus(step: Step, env: Environment, session: FencedSession, channel: Row) -> None:
@@ -158,6 +163,9 @@ async def wait_receiving(step: Step, env: Environment, session: FencedSession) -
         is_shown_early = session.dialect.mariadb or not replicates_by_gtid(session, channel)
         if now - since >= (_STEADY_SECONDS if is_shown_early else 0.0):
             return
+        if await retry_with_public_key(step, env, session, channel):
+            deadline = time.monotonic() + env.timing.connect_replica
+            continue
         is_locked_out = int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS
         if is_locked_out and step.kind is StepKind.REPOINT:  # it has no other source, and keeps retrying
             remark(f"it connects once offline_mode is OFF on {step.source}")
