@@ -16,6 +16,7 @@ from services.model.keys import InstanceKey
 from services.planning.operations.move_checks import MoveRefusedError
 from services.planning.plan import Plan, Refusal, Step
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild, steps_after_copy
+from services.planning.rejoin.rejoin import RejoinRules
 from services.policies.operations import operation_policy
 
 __all__ = ["RebuildPlanner", "cluster_id_of_lock_key", "rebuild_lock_key"]
@@ -39,6 +40,8 @@ class RebuildPlanner:
     view: ClusterView
     account: ReplicationAccount | None = None
     """The account with which the server will replicate, once it has been read."""
+    has_saved_channel = False
+    """Whether the run has saved the server's own channel with its account, so that it needs no other."""
 
     def __init__(self, runner: ChangeRunner, deletion: Deletion, *, is_former: bool) -> None:
         self.deletion, self.cluster_id, self.target = deletion, deletion.cluster_id, deletion.target
@@ -66,10 +69,13 @@ class RebuildPlanner:
             accepts_loss=deletion.accepts_loss,
         )
         policy = operation_policy(settings, REBUILD)
-        plan = plan_rebuild(request, policy.servers(self.view.instances), policy.rejoin)
+        plan = plan_rebuild(request, policy.servers(self.view.instances), self._rules(policy.rejoin))
         if isinstance(plan, Refusal):
             raise ChangeRefusedError(plan.reason)
         return plan
+
+    def _rules(self, configured: RejoinRules) -> RejoinRules:
+        return replace(configured, queries_account=True) if self.has_saved_channel else configured
 
     async def await_poll(self) -> None:
         """Wait for a successful poll of the restarted target. If it stays down, the next plan reports it."""
@@ -85,7 +91,7 @@ class RebuildPlanner:
         servers = policy.servers(self.view.instances)
         try:
             target, master = servers.server(self.target), servers.server(self.view.cluster.master_key)
-            return steps_after_copy(target, master, servers, policy.rejoin, delay_seconds)
+            return steps_after_copy(target, master, servers, self._rules(policy.rejoin), delay_seconds)
         except MoveRefusedError as error:
             raise ChangeRefusedError(str(error)) from None
 

@@ -23,6 +23,7 @@ from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.following import copy_channel
 from services.changes.steps.source_names import alias_map
 from services.healing.deletions import Deletions, Evidence, RebuildPausedError
 from services.healing.donors import Donors
@@ -38,7 +39,7 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import MandateOverError
 from services.planning.plan import Plan, Step, in_sequence
 from services.planning.rejoin.delete_gate import Verdict, approval
-from services.planning.rejoin.rebuild import REBUILD
+from services.planning.rejoin.rebuild import REBUILD, rejoin_with_own_channel
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions
 from services.recovery.downtimes import begin_downtime, end_downtime
@@ -214,8 +215,19 @@ class RebuildRun(Supervisor):
         await self._deletions.check_pauses(planner.deletion, planner.view)
         self._remember_delay(planner.plan)
         self._announce_plan()
+        await self._save_own_channel()
         steps = planner.plan.steps[: self._step(StepKind.FORGET_SOURCE).number - 1]
         await self._run_steps([step for step in steps if step.kind is not StepKind.CHECK_NO_EXTRA])
+
+    async def _save_own_channel(self) -> None:
+        """Read the server's channel and account before they are deleted, unless a sibling has them."""
+        if (join := rejoin_with_own_channel(self._planner.plan.steps)) is None:
+            return
+        try:
+            await copy_channel(join, self._env, join.instance, join.instance)
+        except MySQLError as error:
+            raise StepFailedError(join, error.reason) from None
+        self._planner.has_saved_channel = True
 
     async def _pass_delete_gate(self) -> None:
         """Save the extra transactions, run the delete gate, and detach the server from its cluster.

@@ -37,10 +37,19 @@ from services.planning.step_options import (
     DelayOptions,
     ExternalOptions,
     ReadOnlyOptions,
+    RejoinOptions,
     Threads,
 )
 
-__all__ = ["ACCEPTS_LOSS", "REBUILD", "RebuildRequest", "is_master_again", "plan_rebuild", "steps_after_copy"]
+__all__ = [
+    "ACCEPTS_LOSS",
+    "REBUILD",
+    "RebuildRequest",
+    "is_master_again",
+    "plan_rebuild",
+    "rejoin_with_own_channel",
+    "steps_after_copy",
+]
 
 REBUILD = "rebuild"
 ACCEPTS_LOSS = "accept-loss"
@@ -108,6 +117,10 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         ),
     )
     extra = extra_transactions(target, master)
+    account = (
+        f"during the copy, the replication account of {target.key} is kept only in the leader's memory: if "
+        "the rebuild fails or the leader changes, set ReplicationCredentialsQuery and rebuild it again"
+    )
     return Plan(
         name=REBUILD,
         subject=target.key,
@@ -117,8 +130,14 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         notes=(
             f"all data, accounts and binary logs on {target.key} will be deleted",
             *([f"these transactions are on {target.key} but not on the master: {extra}"] if extra else []),
+            *([account] if rejoin_with_own_channel(after) else []),
         ),
     )
+
+
+def rejoin_with_own_channel(steps: Sequence[Step]) -> Step | None:
+    """Return the REJOIN step if it needs the account of the server's own channel, which the copy deletes."""
+    return next((step for step in steps if step.options == RejoinOptions(step.instance)), None)
 
 
 def steps_after_copy(
@@ -126,7 +145,9 @@ def steps_after_copy(
 ) -> Sequence[Step]:
     """Plan the steps after the copy, during which the master may have changed. Raises MoveRefusedError."""
     _check_has_no_replicas(target, master, servers)
-    *prepare, join = attach_steps(target, master, servers, rules, may_acknowledge=not delay_seconds)
+    *prepare, join = attach_steps(
+        target, master, servers, rules, may_acknowledge=not delay_seconds, has_own_channel=target.is_replica
+    )
     forget = step(target, StepKind.FORGET_SOURCE, "remove the replication channel copied from the donor")
     delay = step(
         target,

@@ -162,12 +162,23 @@ def plan_replica_rejoin(
 
 
 def attach_steps(
-    server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
+    server: Instance,
+    master: Instance,
+    servers: Servers,
+    rules: RejoinRules,
+    *,
+    may_acknowledge: bool = True,
+    has_own_channel: bool = False,
 ) -> list[Step]:
-    """Return the steps that attach a server with no source, ending with REJOIN. Raises MoveRefusedError."""
+    """Return the steps that attach a server with no source, ending with REJOIN. Raises MoveRefusedError.
+
+    With ``has_own_channel``, the server still has a channel, whose account can be read before it is removed.
+    """
     if reason := why_filters_would_return(server, servers):
         raise MoveRefusedError(reason)
-    template = _channel_template(server, master, servers, queries_account=rules.queries_account)
+    template = _channel_template(
+        server, master, servers, queries_account=rules.queries_account, has_own_channel=has_own_channel
+    )
     like = f", with the channel settings of {template.key}" if template != master else ""
     may_acknowledge = may_acknowledge and server.semi_sync_available and not rules.is_managed
     steps = [
@@ -223,7 +234,9 @@ def _should_acknowledge(template: Instance, new: Instance) -> bool:
     return new.semi_sync_master_enabled if template == new else template.semi_sync_replica_enabled
 
 
-def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries_account: bool) -> Instance:
+def _channel_template(
+    old: Instance, new: Instance, servers: Servers, *, queries_account: bool, has_own_channel: bool
+) -> Instance:
     """Return the server to copy the account and TLS settings from, preferably a replica of the new master."""
     replicas = [
         peer for peer in servers.replicas_of(new.key) if peer.key != old.key and peer.is_last_check_valid
@@ -234,6 +247,8 @@ def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries
             f"the replicas of {new.key} do not use GTID: attach {old.key} as a replica manually"
         )
     if not queries_account and (old.is_mariadb or not by_gtid):
+        if has_own_channel and not old.is_mariadb:
+            return old
         why = "MariaDB has no table for it" if old.is_mariadb else f"{new.key} has no reachable replica"
         other_way = "" if old.is_mariadb else "attach another replica first, or "
         raise MoveRefusedError(

@@ -71,7 +71,9 @@ async def test_a_move_requests_the_key_only_if_the_source_needs_it(topology, tmp
         result = await operate("relocate", cold, moved.key)
         assert replicates_from(cold, moved) and len(await reports(operate, result)) == 1
 
-        cold.execute("STOP REPLICA", "CHANGE REPLICATION SOURCE TO GET_SOURCE_PUBLIC_KEY = 0", "START REPLICA")
+        cold.execute(
+            "STOP REPLICA", "CHANGE REPLICATION SOURCE TO GET_SOURCE_PUBLIC_KEY = 0", "START REPLICA"
+        )
         result = await operate("relocate", cold, topology.master.key)
         assert replicates_from(cold, topology.master)
         assert not requests_key(cold) and not await reports(operate, result)
