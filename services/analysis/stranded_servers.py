@@ -15,6 +15,7 @@ from services.cluster_record.lost_data import (
 from services.cluster_record.record import Member, MemberState, Role
 from services.cluster_record.reused_gtids import why_cannot_catch_up
 from services.cluster_record.write_gate import WriteReason
+from services.model.binlog_gap import without_unlogged_history
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
@@ -22,6 +23,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.records.durability_record import Protection
 from services.model.rejoin_state import (
     copy_completion_commands,
+    describe_needed_logs,
     is_refused_by_source,
     missing_on_successor,
     needs_purged_logs,
@@ -226,6 +228,7 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
     extra = missing_on_successor(
         transactions_on(server, master), server.server_id, parse_gtids_for(master, master.executed)
     )
+    extra = without_unlogged_history(extra, transactions_on(server, master), master)
     is_receiving = server.receiver_state is ThreadState.RUNNING and server.cluster_name == master.cluster_name
     if is_receiving or not master.is_last_check_valid:  # on MariaDB, waiting commits block the polls
         extra = exclude_originated_on(extra, master, ())  # the server may have been polled after the master
@@ -234,7 +237,7 @@ def _why_not_rejoin(server: Instance, master: Instance) -> str:
     if (member := master.cluster_record.member(server.key)) and member.state is MemberState.DIVERGED:
         return f"{server.key} has transactions that {master.key} lost in a restore"
     if needs_purged_logs(server, master):
-        return f"{server.key} needs binary logs that {master.key} has purged"
+        return f"{server.key} {describe_needed_logs(server, master)}"
     if server.executed and (why := why_cannot_catch_up(server, master)):
         return f"{server.key} cannot catch up, because {why}"
     is_empty = master.executed and not server.executed and server.master_key != master.key

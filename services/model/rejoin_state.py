@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from services.cluster_record.record import MemberState, Role
+from services.model.binlog_gap import why_behind_gap, without_unlogged_history
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
@@ -14,6 +15,7 @@ from services.model.transactions import TransactionSet
 
 __all__ = [
     "copy_completion_commands",
+    "describe_needed_logs",
     "errant_or_extra_gtids",
     "executed_or_retrieved",
     "is_refused_by_source",
@@ -55,7 +57,8 @@ def transactions_missing_on_successor(deposed: Instance, master: Instance) -> Tr
     """Return the deposed master's transactions that its successor lacks. Raises GtidSyntaxError."""
     theirs = parse_gtids(master.executed, mariadb=master.is_mariadb)
     held = executed_or_retrieved(deposed)
-    return missing_on_successor(held, deposed.server_id, theirs) | (held & reused_gtids(deposed, master))
+    missing = without_unlogged_history(missing_on_successor(held, deposed.server_id, theirs), held, master)
+    return missing | (held & reused_gtids(deposed, master))
 
 
 def missing_on_successor(held: TransactionSet, server_id: int, theirs: TransactionSet) -> TransactionSet:
@@ -84,9 +87,11 @@ def errant_or_extra_gtids(server: Instance, master: Instance | None) -> str:
 
 
 def needs_purged_logs(server: Instance, source: Instance) -> bool:
-    """Return whether ``source`` has purged transactions that the server has not received."""
+    """Return whether ``source`` has purged, or never logged, transactions that the server lacks."""
     if why_not_comparable(server, source):
         return False
+    if why_behind_gap(server, source):
+        return True
     texts = (source.gtid_purged or source.gtid_binlog_start, server.executed, server.retrieved_gtid_set)
     try:
         purged, executed, retrieved = (parse_gtids(text, mariadb=server.is_mariadb) for text in texts)
@@ -105,7 +110,13 @@ def purged_logs_advice(replica: Instance, source: Instance | None) -> str:
     """Describe a replica that has stopped because its source purged binary logs; "" for any other server."""
     if not is_refused_by_source(replica) or source is None or not needs_purged_logs(replica, source):
         return ""
-    return f"{replica.key} needs binary logs that {source.key} has purged: {rebuild_advice(replica)}"
+    return f"{replica.key} {describe_needed_logs(replica, source)}: {rebuild_advice(replica)}"
+
+
+def describe_needed_logs(server: Instance, source: Instance) -> str:
+    """Say which logs a server lacks if `needs_purged_logs` holds, in a phrase that follows its name."""
+    gap = why_behind_gap(server, source).removeprefix(f"{server.key} ")
+    return gap or f"needs binary logs that {source.key} has purged"
 
 
 def rebuild_command(server: Instance, donor: Instance | None = None) -> str:
@@ -184,7 +195,7 @@ def rejoin_advice(deposed: Instance, master: Instance) -> str:
 def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
     """Explain why a server without extra transactions cannot simply replicate. Return "" if it can."""
     if needs_purged_logs(deposed, master):
-        return f"needs binary logs that {master.key} has purged"
+        return describe_needed_logs(deposed, master)
     if master.executed and not deposed.executed:
         return "has no transactions, so it may have been reinstalled"
     is_restored = _lacks_own_transactions(deposed, master)

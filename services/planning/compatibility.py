@@ -6,11 +6,14 @@ Credentials are checked in ``services.changes.preflight``. Network access from t
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from services.model.binlog_gap import why_behind_gap
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance, ThreadState
+from services.model.keys import NO_KEY
 from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.rejoin_state import rebuild_advice
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
 
@@ -22,8 +25,10 @@ __all__ = [
     "uses_gtid",
     "why_cannot_auto_position",
     "why_cannot_follow",
+    "why_cannot_follow_successor",
     "why_purged",
     "why_settings_incompatible",
+    "why_would_skip",
 ]
 
 _FORMATS = ("STATEMENT", "MIXED", "ROW")
@@ -75,11 +80,28 @@ def why_cannot_follow(
     if gap is None:
         if reason := _why_gtid_mismatch(replica, source) if uses_gtid(replica) else "":
             return reason
+        if reason := why_would_skip(replica, source):
+            return reason
         try:
             gap = _polled_gap(replica, source)
         except GtidSyntaxError as error:
             return _incomparable_message(replica, source, error)
     return why_purged(replica, source, gap.purged) or _why_errant(replica, source, gap.errant)
+
+
+def why_cannot_follow_successor(replica: Instance, successor: Instance, policy: ReplicationPolicy) -> str:
+    """Check a server that will have all of the successor's transactions, and needs only its new ones."""
+    return why_cannot_follow(replica, replace(successor, master_key=NO_KEY), policy, GtidGap())
+
+
+def why_would_skip(replica: Instance, source: Instance) -> str:
+    """Return why a MariaDB replica would silently skip transactions that the source never logged, or ""."""
+    reason = why_behind_gap(replica, source)
+    return (
+        f"{reason}: let it fetch them from a server that logged them, or {rebuild_advice(replica)}"
+        if reason
+        else ""
+    )
 
 
 def why_settings_incompatible(replica: Instance, source: Instance, policy: ReplicationPolicy) -> str:
@@ -98,8 +120,10 @@ def why_settings_incompatible(replica: Instance, source: Instance, policy: Repli
 
 def why_cannot_auto_position(replica: Instance, source: Instance) -> str:
     try:
-        return _why_gtid_mismatch(replica, source) or why_purged(
-            replica, source, _polled_gap(replica, source).purged
+        return (
+            _why_gtid_mismatch(replica, source)
+            or why_would_skip(replica, source)
+            or why_purged(replica, source, _polled_gap(replica, source).purged)
         )
     except GtidSyntaxError as error:
         return _incomparable_message(replica, source, error)

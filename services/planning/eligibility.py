@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.model.addresses import match_nothing
+from services.model.binlog_gap import updates_variable
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.rejoin_state import copy_completion_commands, is_refused_by_source, rebuild_advice
-from services.model.versions import Version
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.fitness import why_closed
 
@@ -67,6 +67,13 @@ class PromotionPolicy:
     """Whether this is a planned takeover. The master is still up, so the candidate must be healthy."""
     takeover_lag_seconds: int = 20
     durability: DurabilityPolicy = UNMANAGED
+    is_regrouping: bool = False
+    """Whether the chosen replica stays a replica, and becomes the source of its siblings."""
+
+    @property
+    def may_leave_replicas(self) -> bool:
+        """Return whether an operator has allowed a successor whose binary log cannot serve the others."""
+        return self.forced or self.reopens
 
     @property
     def replication(self) -> ReplicationPolicy:
@@ -118,10 +125,8 @@ def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy,
     bans += _bans_by_settings(failed, replica, policy)
     if not replica.log_bin_enabled:
         bans.append("has no binary log")
-    elif not replica.log_replica_updates_enabled:
-        has_old_name = replica.is_mariadb or (5,) <= Version.parse(replica.version).numbers < (8, 0, 26)
-        name = "log_slave_updates" if has_old_name else "log_replica_updates"
-        bans.append(f"does not log replicated transactions ({name} is OFF)")
+    elif not replica.log_replica_updates_enabled and _keeps_a_source(failed, replica, policy):
+        bans.append(f"does not log replicated transactions ({updates_variable(replica)} is OFF)")
     if replica.key in policy.unfit:
         bans.append(policy.unfit[replica.key])
     if replica.has_replication_filters and not is_imposed:
@@ -131,6 +136,11 @@ def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy,
     if replica.has_several_sources:
         bans.append("has several sources, which would keep writing to it")
     return [*bans, *_takeover_bans(failed, replica, policy, errant)] if policy.is_takeover else bans
+
+
+def _keeps_a_source(failed: Instance, replica: Instance, policy: PromotionPolicy) -> bool:
+    """Return whether the replica will still receive transactions that it must pass on to its own replicas."""
+    return policy.is_regrouping or bool(failed.external_channels) or replica.in_group
 
 
 def _bans_by_settings(failed: Instance, replica: Instance, policy: PromotionPolicy) -> list[str]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from services.model.binlog_gap import updates_variable
 from services.model.holdings import empty_set_for
 from services.model.instance import Instance
 from services.model.master_settings import Effect
@@ -22,6 +23,7 @@ from services.planning.eligibility import PromotionPolicy, promotion_rule_rank
 from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.fitness import drawbacks, is_closed, mismatches, why_closed
 from services.planning.plan import RankingEntry
+from services.planning.unlogged_successor import why_logs_needed
 
 __all__ = ["PromotionOption", "may_run_applier", "rank"]
 
@@ -42,6 +44,14 @@ class PromotionOption:
     abandoned: TransactionSet
     """The transactions that reachable replicas have and the candidate will not get."""
     bans: tuple[str, ...]
+    stranded: tuple[Candidate, ...] = ()
+    """The replicas that cannot follow the candidate, because it does not log replicated transactions."""
+
+    @property
+    def unlogged(self) -> TransactionSet:
+        """Return the transactions that a follower must already have, as the candidate will not send them."""
+        logs = self.candidate.instance.log_replica_updates_enabled
+        return self.has - (self.has if logs else self.candidate.errant)
 
     def to_ranking_entry(self, failed: Instance, *, is_safe: bool = True) -> RankingEntry:
         candidate, instance, reasons = self.candidate, self.candidate.instance, list(self.bans)
@@ -57,6 +67,11 @@ class PromotionOption:
         if candidate.unapplied_transactions:
             remarks.append(f"{candidate.unapplied_transactions.count} transactions wait in its relay log")
         reasons += remarks
+        if instance.log_bin_enabled and not instance.log_replica_updates_enabled:
+            unlogged = f"does not log replicated transactions ({updates_variable(instance)} is OFF)"
+            if not any(reason.startswith(unlogged) for reason in reasons):
+                reasons.append(unlogged)
+                remarks.append(unlogged)
         if candidate.errant:
             reasons.append(f"has errant transactions {candidate.errant}")
         reasons += filter(None, (why_closed(instance), *drawbacks(instance, failed)))
@@ -99,7 +114,13 @@ def may_run_applier(candidate: Candidate, candidates: Sequence[Candidate], polic
         return False
     if candidate.key == policy.designated:
         return True
-    is_last_resort = not any(other.can_apply_relay_log and not other.bans for other in candidates)
+    logs = candidate.instance.log_replica_updates_enabled
+    is_last_resort = not any(
+        other.can_apply_relay_log
+        and not other.bans
+        and (other.instance.log_replica_updates_enabled or not logs)
+        for other in candidates
+    )
     return is_last_resort and (policy.forced or not _is_out_of_service(candidate.instance))
 
 
@@ -121,6 +142,9 @@ def _evaluate(
     if candidate.stall not in (None, StallReason.DELAYED) and not applies and abandoned and not policy.forced:
         assert candidate.stall is not None
         bans = (*bans, candidate.stall.value)
+    stranded = () if policy.is_takeover or bans else _stranded_by(candidate, has, candidates)
+    if stranded and not policy.may_leave_replicas:
+        bans = (why_logs_needed(candidate.instance, [other.instance for other in stranded]),)
     return PromotionOption(
         candidate=candidate,
         applies=applies,
@@ -129,6 +153,24 @@ def _evaluate(
         missing=missing,
         abandoned=abandoned,
         bans=bans,
+        stranded=stranded,
+    )
+
+
+def _stranded_by(
+    candidate: Candidate, has: TransactionSet, candidates: Sequence[Candidate]
+) -> tuple[Candidate, ...]:
+    """Return the replicas that a candidate leaves behind if it does not log replicated transactions.
+
+    An eligible replica that is ahead counts too, or the candidate with the least data would be promoted.
+    """
+    if candidate.instance.log_replica_updates_enabled:
+        return ()
+    unlogged = has - candidate.errant
+    return tuple(
+        other
+        for other in candidates
+        if other is not candidate and (unlogged - other.holds or (other.holds - has and not other.bans))
     )
 
 
@@ -143,9 +185,11 @@ def _sort_key(
         bool(option.bans),
         not (is_designated and policy.forced),
         not is_designated and _is_too_new(failed, candidate, others, policy),
+        not is_designated and bool(option.stranded),
         option.abandoned.count,
         not is_designated,
         is_closed(instance),
+        not instance.log_replica_updates_enabled,
         not candidate.can_apply_relay_log,
         bool(others) and not followers and not candidate.by_position,
         _is_out_of_service(instance),

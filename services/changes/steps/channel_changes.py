@@ -18,6 +18,7 @@ from services.changes.steps.channel_settings import (
     change_source,
     start_statements,
 )
+from services.changes.steps.gap_check import check_past_gap
 from services.changes.steps.relay_logs import channel_of, replicates_by_gtid
 from services.changes.steps.replication_account import NO_ACCOUNT
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
@@ -98,6 +99,7 @@ async def reattach(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     async with _paused(step, env, session, _RECEIVER) as channel:
         if str(channel["Source_Host"]).startswith("//"):
+            await check_past_gap(step, env, session)
             # Without GTID, changing the host resets the position.
             position = {} if replicates_by_gtid(session, channel) else at_executed_position(channel)
             await change_source(step, session, step.source, position)

@@ -9,6 +9,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import at_position, change_source, read_channel
+from services.changes.steps.gap_check import check_past_gap, without_source_history
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.promotion import forget_source, set_semi_sync_replica
@@ -28,6 +29,7 @@ from services.model.plurals import pluralize
 from services.model.rejoin_state import missing_on_successor, why_gtid_state_incomplete
 from services.model.transactions import TransactionSet
 from services.mysql.channel_options import parse_channel_options
+from services.mysql.column_values import flag
 from services.mysql.errors import ConnectError, StatementError
 from services.mysql.external_channels import is_later_position, is_rewound
 from services.mysql.session import FencedSession
@@ -39,6 +41,9 @@ __all__ = ["copy_channel", "rejoin"]
 
 _BEHIND_BINLOG = 1947
 _POSITION_ATTEMPTS = 50
+# Empty binary logs mean that a DBA has reset them and set the position manually.
+_LOGGED_POSITION = "COALESCE(NULLIF(@@global.gtid_binlog_pos, ''), @@global.gtid_slave_pos)"
+_CURRENT_POSITION = "@@global.gtid_current_pos"
 
 
 @implements(StepKind.FOLLOW)
@@ -51,6 +56,7 @@ async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> No
     channel = await channel_of(session)
     if channel is not None and source_of(channel, env) == step.source:
         if channel["Replica_IO_Running"] != "Yes":
+            await check_past_gap(step, env, session)
             await session.act(session.dialect.start_replica, step=str(step.number))
     elif channel is not None and channel["Replica_IO_Running"] != "No":
         raise StepFailedError(step, f"it already replicates from {configured_source(channel)}")
@@ -111,9 +117,12 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
         without_gtid = {"USE_GTID": "no"} if session.dialect.mariadb else {}
         return without_gtid | at_position(row["File"], row["Position"])
     if session.dialect.mariadb:
+        await check_past_gap(step, env, session)
         if await session.is_read_only():
             await _refuse_if_ahead(step, env, session)
-            if not await _has_loaded_position(step, env, session):
+            if await _has_unlogged_position(step, env, session):
+                await _set_replica_position(step, session, _CURRENT_POSITION)
+            elif not await _has_loaded_position(step, env, session):
                 await _set_replica_position(step, session)
         else:
             await wait_until_source_has(
@@ -128,19 +137,23 @@ async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession)
     except ConnectError:
         return  # the new master is dead; as its replica, this server can be a failover candidate
     # Only what it has logged counts. Its position may also cover what an external channel's filter skipped.
-    if ahead := await _missing_on_source(session, await _logged_on(session), await executed_on(source)):
+    if ahead := await _missing_on_source(
+        step, env, session, await _logged_on(session), await executed_on(source)
+    ):
         raise StepFailedError(
             step, f"accounts that bypass read_only wrote transactions that {step.source} lacks: {ahead}"
         )
 
 
 async def _missing_on_source(
-    session: FencedSession, ours: TransactionSet, theirs: TransactionSet
+    step: Step, env: Environment, session: FencedSession, ours: TransactionSet, theirs: TransactionSet
 ) -> TransactionSet:
     if not ours - theirs:
         return ours - theirs  # the usual case, which needs no query
     (row,) = await session.read("SELECT @@global.server_id AS id")
-    return missing_on_successor(ours, int(row["id"]), theirs)
+    return await without_source_history(
+        step, env, session, missing_on_successor(ours, int(row["id"]), theirs)
+    )
 
 
 async def _has_loaded_position(step: Step, env: Environment, session: FencedSession) -> bool:
@@ -157,10 +170,23 @@ async def _logged_on(mariadb: FencedSession) -> TransactionSet:
     return parse_set(mariadb, row["state"])
 
 
-async def _set_replica_position(step: Step, session: FencedSession) -> str:
-    """Set gtid_slave_pos, which omits a MariaDB master's own writes, to the binlog position. Return it."""
-    # Empty binary logs mean that a DBA has reset them and set the position manually.
-    position = "COALESCE(NULLIF(@@global.gtid_binlog_pos, ''), @@global.gtid_slave_pos)"
+async def _has_unlogged_position(step: Step, env: Environment, session: FencedSession) -> bool:
+    """Return whether the binlog position omits transactions that the server applied as a replica."""
+    (row,) = await session.read(
+        f"SELECT @@global.log_slave_updates AS logs_all, {_CURRENT_POSITION} AS place"
+    )
+    if flag(row["logs_all"]):
+        return False
+    try:
+        source = await env.sessions.on(step.source)
+    except ConnectError:
+        return True
+    # A position that the source lacks is a leftover from before the binary logs were reset.
+    return await executed_on(source) >= parse_set(session, row["place"])
+
+
+async def _set_replica_position(step: Step, session: FencedSession, position: str = _LOGGED_POSITION) -> str:
+    """Set gtid_slave_pos, which omits a MariaDB master's own writes, to ``position``. Return its value."""
     for _ in range(_POSITION_ATTEMPTS):
         try:
             (row,) = await session.act(
@@ -207,7 +233,7 @@ async def rejoin(step: Step, env: Environment) -> None:
         raise StepFailedError(step, "it is writable")
     executed = await executed_on(session)
     theirs = await _logged_gtids(await env.sessions.on(step.source))
-    if errant := await _missing_on_source(session, executed, theirs):
+    if errant := await _missing_on_source(step, env, session, executed, theirs):
         raise StepFailedError(
             step, f"it has {pluralize(errant.count, 'transaction')} that {step.source} lacks: {errant}"
         )
@@ -243,11 +269,8 @@ async def check_no_extra(step: Step, env: Environment) -> None:
     channel, held = await channel_and_executed(session)
     if channel is not None:
         held = held | parse_set(session, retrieved_by(channel))
-    if (
-        extra := held
-        - await _logged_gtids(await env.sessions.on(step.source))
-        - parse_set(session, step.gtid_set)
-    ):
+    extra = held - await _logged_gtids(await env.sessions.on(step.source)) - parse_set(session, step.gtid_set)
+    if extra := await without_source_history(step, env, session, extra):
         raise StepFailedError(step, f"it has transactions that {step.source} lacks: {extra}")
 
 

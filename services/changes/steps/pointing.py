@@ -20,6 +20,7 @@ from services.changes.steps.channel_settings import (
     start_statements,
 )
 from services.changes.steps.draining import wait_executed
+from services.changes.steps.gap_check import check_past_gap, unlogged_on_source
 from services.changes.steps.public_key import public_key_options, report_key_request, retry_with_public_key
 from services.changes.steps.relay_logs import (
     channel_and_executed,
@@ -90,6 +91,7 @@ async def point_and_start(
 async def _stop_before_surplus(step: Step, env: Environment, session: FencedSession, channel: Row) -> None:
     """Stop both threads, so that the CHANGE discards the unacknowledged transactions in the relay log."""
     await stop_both_threads(step, env, session)
+    await check_past_gap(step, env, session)
     source, executed = await env.sessions.on(step.source), await executed_on(session)
     surplus = parse_set(session, step.gtid_set) - await executed_on(source)
     if surplus & executed:  # they were applied after the plan was made
@@ -120,6 +122,7 @@ async def _stop_mariadb(
         executed = await executed_on(session)
     try:
         await check_relay_log_safe(step, env.sessions, session, channel, executed)
+        await check_past_gap(step, env, session)
     except StepFailedError:
         if step.kind is StepKind.REPOINT:
             await pin_relay_log(step, env)
@@ -130,9 +133,10 @@ async def _stop_mariadb(
 async def _apply_unavailable(
     step: Step, env: Environment, session: FencedSession, backlog: TransactionSet
 ) -> None:
-    """Apply the part of the backlog that the new source has purged, or all of it if that source has died."""
+    """Apply the part of the backlog that the new source cannot send, or all of it if it has died."""
     try:
-        needed = backlog & await purged_on(await env.sessions.on(step.source))
+        purged = await purged_on(await env.sessions.on(step.source))
+        needed = backlog & (purged | await unlogged_on_source(step, env, session))
     except ConnectError:
         if step.kind is not StepKind.REPOINT:
             raise

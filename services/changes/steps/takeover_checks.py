@@ -15,6 +15,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import wait_until_unblocked
 from services.changes.steps.fencing import read_only_warnings
+from services.changes.steps.gap_check import without_source_history
 from services.changes.steps.promotion import read_closed_warning
 from services.changes.steps.relay_logs import channel_of, executed_on
 from services.host import round_trips
@@ -100,7 +101,7 @@ async def _time_to_reach(step: Step, env: Environment, new: FencedSession, posit
 async def _check_no_errant(step: Step, env: Environment, new: FencedSession, old: FencedSession) -> None:
     """Fail on errant transactions. Retry first: a semi-sync replica can commit just before its master."""
     deadline, errant = time.monotonic() + env.timing.switch, await executed_on(new)
-    while errant := errant - await executed_on(old):
+    while errant := await without_source_history(step, env, new, errant - await executed_on(old)):
         if time.monotonic() > deadline:
             raise StepFailedError(step, f"it has transactions that {step.source} lacks: {errant}")
         await asyncio.sleep(env.timing.poll)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 
+from services.model.binlog_gap import without_unlogged_history
 from services.model.holdings import (
     ReplicaTransactions,
     empty_set_for,
@@ -120,6 +121,8 @@ def assess(
         for key, others in held.items() if errant else ():
             if key != replica.key and not {key, replica.key} <= multi_source:
                 errant = errant - others.executed
+        if policy.is_takeover and errant:
+            errant = without_unlogged_history(errant, holdings.executed | holdings.retrieved, failed)
         bans = promotion_bans(failed, replica, policy, str(errant))
         if not policy.is_takeover:  # a live master supplies all transactions itself
             if not isinstance(none, LogPrefix) and not replicates_by_gtid(replica):

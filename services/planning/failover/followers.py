@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from services.model.binlog_gap import gap_message
 from services.model.durability_policy import is_remote
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -12,7 +13,7 @@ from services.model.lossless import too_few_acks_warning, why_not_lossless
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.rejoin_state import rebuild_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
-from services.planning.compatibility import GtidGap, is_older, keeps_relay_log, why_cannot_follow, why_purged
+from services.planning.compatibility import is_older, keeps_relay_log, why_cannot_follow_successor, why_purged
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, is_receiving
@@ -24,6 +25,7 @@ from services.planning.semi_sync.replica_selection import (
     lossless_semi_sync,
     with_wait_count,
 )
+from services.planning.unlogged_successor import cut_off_reasons, starved_replicas
 
 __all__ = [
     "Followers",
@@ -61,6 +63,7 @@ def plan_followers(
         for replica in frozen.below
         if replica.master_key == failed.key
     }
+    lost |= cut_off_reasons(chosen.instance, starved_replicas(chosen.instance, failed, frozen.below))
     # No client saw the surplus transactions commit, and the failed master logged them before sending them.
     # The master's copy can be deleted only through the delete gate.
     may_discard = is_lossless_failover(failed, policy) and not policy.keeps_surplus
@@ -78,7 +81,9 @@ def plan_followers(
     followers = Followers(
         repointed=tuple(repointed), left=tuple(left), lost=add_downstream_replicas(lost, frozen.below)
     )
-    own = [replica for replica in frozen.below if replica.master_key == chosen.key]
+    own = [
+        replica for replica in frozen.below if replica.master_key == chosen.key and replica.key not in lost
+    ]
     was_protected = has_lossless_settings(failed) or failed.durability.protection in (
         Protection.PROTECTED,
         Protection.SUSPENDED,
@@ -176,6 +181,10 @@ def _why_not_repointed(follower: Candidate, option: PromotionOption, *, may_disc
     keeps = keeps_relay_log(follower.instance) and (
         follower.can_apply_relay_log or not follower.instance.is_mariadb
     )
+    if unlogged := option.unlogged - follower.holds:
+        return f"it {gap_message(unlogged, chosen.instance)}: {rebuild_advice(follower.instance)}"
+    if (unlogged := option.unlogged - follower.executed) and (surplus or not keeps):
+        return f"it {gap_message(unlogged, chosen.instance)}; its relay log has them, and is kept"
     purged = chosen.purged - follower.executed
     if keeps and not surplus:
         purged = purged - follower.retrieved
@@ -204,7 +213,7 @@ def _why_broken(follower: Candidate, chosen: Candidate, failed: Instance, policy
         return f"{chosen.key} has replication filters, so their data may differ"
     any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)
     rules = replace(policy.replication, lower_version_allowed=any_version)
-    return why_cannot_follow(follower.instance, chosen.instance, rules, GtidGap())
+    return why_cannot_follow_successor(follower.instance, chosen.instance, rules)
 
 
 def _semi_sync_candidates(replicas: Sequence[Instance]) -> list[Instance]:

@@ -30,6 +30,7 @@ from services.planning.scheduled_events import enable_events_steps, events_warni
 from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, RepointOptions, SemiSyncOptions, Threads
+from services.planning.unlogged_successor import cut_off_stages, starved_replicas
 from services.planning.writable_steps import writable_step
 
 __all__ = ["build_promotion_plan", "unblock_appliers"]
@@ -60,6 +61,9 @@ def build_promotion_plan(
     steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **recheck_args)
     _add_semi_sync(steps, stage, key, followers, required=not policy.forced)
     _add_fencing(steps, key, failed, recheck_args, policy)
+    starved = starved_replicas(chosen.instance, frozen.failed, frozen.below)
+    for cut_off in cut_off_stages(chosen.instance, starved):
+        steps.add_stage(cut_off)
     place = str(chosen.instance.self_coordinates) if chosen.by_position else ""
     if place:
         what = f"verify that its binary log still ends at {place}, where the other replicas will start"
@@ -280,6 +284,8 @@ def _consequences(
     ):
         yield f"this loses at least {pluralize(loss.at_least, 'transaction')}: {loss.transactions}"
     yield from (f"{chosen.key} {text}" for text in drawbacks(chosen.instance, failed))
+    if not chosen.instance.log_replica_updates_enabled:
+        yield from (f"{key} is left behind: {why}" for key, why in followers.lost.items())
     if followers.repointed and is_offline(chosen.instance):
         restart = "`orchestray -c restart-replica -i REPLICA --force`"
         yield f"its replicas connect at their next attempt once offline_mode is OFF, or after {restart}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from services.model.binlog_gap import updates_variable
 from services.model.holdings import empty_set_for
 from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
@@ -115,6 +116,11 @@ def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
             ", and without it commits on the new master may hang" if has_lossless_settings(master) else ""
         )
         yield f"without GTID, a replica that is behind the promoted one is lost{effect}: enable GTID"
+    if replicas[1:] and not any(replica.log_replica_updates_enabled for replica in replicas):
+        yield (
+            f"{updates_variable(replicas[0])} is OFF on all replicas: unless they have received the same "
+            "transactions, a failover must be forced, and loses those that are behind; enable it"
+        )
     may_be_ahead = (one for one in replicas if acknowledges(one) or not has_lossless_settings(master))
     if replicas[1:] and (names := [str(replica.key) for replica in may_be_ahead if is_offline(replica)]):
         yield (

@@ -34,6 +34,7 @@ from services.planning.ranking import PromotionOption
 from services.planning.read_only_notes import made_writable_note, stays_read_only_note
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import OldMasterOptions
+from services.planning.unlogged_successor import starved_replicas, why_logs_needed
 
 __all__ = ["SuccessionCheck"]
 
@@ -76,6 +77,9 @@ class SuccessionCheck:
         unfit = {peer.key: why for peer in frozen.reachable if (why := _why_unfit(peer, failed, executed))}
         if unfit and not policy.forced:
             policy = replace(policy, unfit={**policy.unfit, **unfit})
+        for peer in () if policy.may_leave_replicas else frozen.reachable:
+            if why := why_logs_needed(peer, starved_replicas(peer, failed, frozen.below)):
+                policy = replace(policy, unfit={peer.key: why, **policy.unfit})
         self.frozen, self.policy = frozen, policy
 
     def refusal(self, best: PromotionOption | None) -> Refusal | None:

@@ -132,9 +132,9 @@ _REATTACH = Control(
 )
 
 CONTROLS: Mapping[str, Control] = {
-    "start-replica": Control("Start replication", _why_not_replica, _replication.start),
+    "start-replica": Control("Start replication", _replication.why_not_start, _replication.start),
     "stop-replica": Control("Stop replication", _why_not_replica, _replication.stop),
-    "restart-replica": Control("Restart replication", _why_not_replica, _replication.restart),
+    "restart-replica": Control("Restart replication", _replication.why_not_start, _replication.restart),
     "stop-replica-nice": Control(
         "Stop replication after applying the relay log", _why_not_replica, _replication.stop_after_relay_log
     ),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.planning.compatibility import why_would_skip
 from services.planning.external_sources import detach_external_steps
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Step
@@ -33,6 +34,7 @@ __all__ = [
     "why_not_detach",
     "why_not_reattach",
     "why_not_replica",
+    "why_not_start",
 ]
 
 _Steps = tuple[Step, ...]
@@ -42,6 +44,11 @@ def why_not_replica(subject: Subject) -> str:
     if subject.instance.external_channels:
         return "it is a master: use SQL statements to change its channel to the external source"
     return "" if subject.instance.is_replica else "it is not a replica"
+
+
+def why_not_start(subject: Subject) -> str:
+    source = subject.source
+    return why_not_replica(subject) or (why_would_skip(subject.instance, source) if source else "")
 
 
 def running_threads(instance: Instance) -> Threads:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
 from services.model.addresses import match_nothing
+from services.model.binlog_gap import without_unlogged_history
 from services.model.gtid import GtidSyntaxError
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -179,7 +180,8 @@ class Servers:
         if not elsewhere and not is_orphan:
             return
         try:
-            extra = executed_or_retrieved(replica) - executed_or_retrieved(source)
+            held = executed_or_retrieved(replica)
+            extra = without_unlogged_history(held - executed_or_retrieved(source), held, source)
         except GtidSyntaxError as error:
             raise MoveRefusedError(f"{replica.key} and {source.key} cannot be compared: {error}") from None
         if extra:

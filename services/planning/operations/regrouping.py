@@ -21,7 +21,7 @@ def most_advanced_replica(
 
     Raises MoveRefusedError if no replica of ``source`` is promotable.
     """
-    policy = PromotionPolicy(ignores=ignores)
+    policy = PromotionPolicy(ignores=ignores, is_regrouping=True)
     candidates = assess(source, replicas, policy)
     options = rank(source, candidates, policy)
     eligible = [

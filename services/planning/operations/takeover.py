@@ -13,10 +13,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from services.cluster_record.write_gate import Condition, Verdict, WriteReason, write_gate
+from services.model.binlog_gap import updates_variable
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.watched_backend import backend_warning
-from services.planning.compatibility import ReplicationPolicy, why_cannot_follow
+from services.planning.compatibility import ReplicationPolicy, why_cannot_follow, why_cannot_follow_successor
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.external_sources import (
     attach_external_steps,
@@ -38,6 +39,12 @@ from services.planning.scheduled_events import enable_events_steps, events_warni
 from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions, SemiSyncOptions, SwitchOptions, TakeoverOptions
+from services.planning.unlogged_successor import (
+    cut_off_reasons,
+    cut_off_stages,
+    starved_replicas,
+    why_logs_needed,
+)
 from services.planning.writable_steps import writable_step
 
 __all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
@@ -156,16 +163,31 @@ def _plan_for(
         for peer in instances
         if peer.master_key == master.key and peer.key not in (master.key, chosen.key)
     ]
-    skipped = {}
+    starved = starved_replicas(chosen, master, instances)
+    in_service = [peer for peer in siblings if not peer.is_downtimed and not _is_side_replica(peer, master)]
+    dependent = [] if chosen.log_replica_updates_enabled else [*in_service, *starved]
+    if dependent and not policy.forced:
+        return Refusal.because(
+            f"{chosen.key} {why_logs_needed(chosen, dependent)}: enable it and restart {chosen.key}, or run "
+            f"`orchestray -c force-master-takeover -i {master.key} -d {chosen.key}`"
+        )
+    skipped = cut_off_reasons(chosen, starved)
     for sibling in siblings:
-        if why := "" if sibling.is_downtimed else _why_cannot_move(sibling, chosen, policy):
+        if not chosen.log_replica_updates_enabled:
+            skipped[sibling.key] = (
+                f"it stays a replica of {master.key}, because {updates_variable(chosen)} is OFF on "
+                f"{chosen.key}: once it has caught up, run "
+                f"`orchestray -c relocate -i {sibling.key} -d {chosen.key}`"
+            )
+        elif why := "" if sibling.is_downtimed else _why_cannot_move(sibling, chosen, policy):
             if not policy.forced and not _is_side_replica(sibling, master):
                 return Refusal.because(
                     f"{sibling.key} cannot replicate from {chosen.key}: {why}; downtime it to skip it "
                     f"(`orchestray -c begin-downtime -i {sibling.key} -r takeover`)"
                 )
             skipped[sibling.key] = f"it stays a replica of {master.key}: {why}"
-    why = why_cannot_follow(master, chosen, policy.replication) if not master.is_replica else ""
+    check = why_cannot_follow if chosen.log_replica_updates_enabled else why_cannot_follow_successor
+    why = check(master, chosen, policy.replication) if not master.is_replica else ""
     if why := why or why_filters_would_return(master, (chosen, *siblings)):
         skipped[master.key] = f"it stays read-only and does not become a replica: {why}"
     followers = [peer for peer in siblings if not peer.is_downtimed and peer.key not in skipped]
@@ -180,7 +202,7 @@ def _plan_for(
     downtimed = (
         f"{peer.key} is downtimed and stays a replica of {master.key}"
         for peer in siblings
-        if peer.is_downtimed
+        if peer.is_downtimed and peer.key not in skipped
     )
     unchecked = [f"without GTID it is unknown whether {chosen.key} has errant transactions"]
     warnings = (
@@ -243,6 +265,7 @@ class _TakeoverPlanner:
         is_connected = self._needs_channel or old.receiver_state is ThreadState.RUNNING
         self._old_acknowledges = is_connected and old.semi_sync_available
         self._wait_count = max(1, old.semi_sync_master_wait_count) if old.semi_sync_master_enabled else 0
+        self._starved = starved_replicas(new, old, cluster)
         self._by_position = not replicates_by_gtid(new)
 
     def steps(self, gate: Verdict, kills_blockers: bool, last: Sequence[Step]) -> tuple[Step, ...]:
@@ -267,6 +290,8 @@ class _TakeoverPlanner:
         steps.add_stage([move for move in before if move.kind is not StepKind.MOVE_BELOW])
         steps.add_stage(stop_scheduler_steps(old, required=not self._forced))
         steps.add_stage([check])
+        for stage in cut_off_stages(new, self._starved):
+            steps.add_stage(stage)
         outcome = "keep it read-only" if old.is_standby else "make it writable"
         switch = writable_step(
             gate,
@@ -299,12 +324,14 @@ class _TakeoverPlanner:
         before = [self._move(peer, may_fail=peer.key in optional) for peer in early]
         during, after = list[Step](), list[Step]()
         missing = self._wait_count - len(relied_on)
-        missing -= sum(is_acknowledging(peer) for peer in self._cluster if peer.master_key == self._new.key)
+        own = (peer for peer in self._cluster if peer.master_key == self._new.key)
+        missing -= sum(is_acknowledging(peer) for peer in own if peer not in self._starved)
         missing -= bool(self._co_master_steps())
         if self._needs_channel:
             # Attaching the old master early verifies its channel before writes stop. On MariaDB, privileged
             # clients can write despite read_only, so its final position must be compared first.
-            is_early = self._by_position or not old.is_mariadb
+            # A successor that does not log would refuse it for lacking the transactions that are in flight.
+            is_early = self._by_position or (not old.is_mariadb and self._new.log_replica_updates_enabled)
             (before if is_early else during if missing > 0 else after).append(self._attach_old_master())
             missing -= old.semi_sync_available
         for peer in staying:

@@ -23,7 +23,7 @@ from services.model.rejoin_state import (
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
-from services.planning.compatibility import uses_gtid, why_cannot_follow
+from services.planning.compatibility import uses_gtid, why_cannot_follow, why_would_skip
 from services.planning.external_sources import detach_external_steps, why_filters_would_return
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
@@ -276,5 +276,7 @@ def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) 
     reason = why_gtid_state_incomplete(before, ours, theirs) or why_cannot_catch_up(old, new)
     if reason:
         raise MoveRefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
+    if reason := why_would_skip(old, new):
+        raise MoveRefusedError(reason)
     if reason := why_cannot_follow(old, new, servers.policy):
         raise MoveRefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")
