@@ -37,7 +37,7 @@ from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.planning.plan import PLAN_CHANGED
-from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD, is_master_again
+from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD, is_master_again, restart_alternative
 from services.planning.rejoin.rejoin import extra_transactions
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RejoinOptions
@@ -184,7 +184,9 @@ class Rebuilds:
             channel = await copy_channel(join, env, join.options_as(RejoinOptions).template, planner.target)
             planner.account = channel.account
         except (StepFailedError, MySQLError) as error:
-            raise ChangeRefusedError(error.reason) from None
+            target, master = map(planner.view.instance, (planner.target, join.source))
+            other_way = restart_alternative(target, master) if target and master else ""
+            raise ChangeRefusedError("; ".join(filter(None, (error.reason, other_way)))) from None
         finally:
             await env.sessions.close()
         return warning

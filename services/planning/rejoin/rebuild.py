@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from services.cluster_record.lost_data import parse_gtids_for, replicas_with_lost_data
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_excluded_from_automation
-from services.model.instance import Instance
+from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.rejoin_state import skipped_transactions, why_not_comparable, written_with_id_of
@@ -48,6 +48,7 @@ __all__ = [
     "is_master_again",
     "plan_rebuild",
     "rejoin_with_own_channel",
+    "restart_alternative",
     "steps_after_copy",
 ]
 
@@ -163,6 +164,21 @@ def steps_after_copy(
         required=False,
     )
     return [*prepare, events, forget, join, *([delay] if delay_seconds else [])]
+
+
+def restart_alternative(target: Instance, master: Instance) -> str:
+    """Advise on a replica with a stopped SQL thread that cannot be copied. Return "" for any other server.
+
+    The thread may show no error, because a failover clears it when it re-points the replica.
+    """
+    if target.applier_state is not ThreadState.STOPPED or target.master_key != master.key:
+        return ""
+    extra = extra_transactions(target, master)
+    return (
+        f"or, without a copy, correct what stopped the SQL thread of {target.key} and run "
+        f"`orchestray -c start-replica -i {target.key}`"
+        f"{f', which leaves its errant transactions there: {extra}' if extra else ''}"
+    )
 
 
 def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:

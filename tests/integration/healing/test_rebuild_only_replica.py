@@ -34,6 +34,22 @@ async def test_the_only_replica_keeps_its_own_channel_and_account(make_topology,
 
 
 @pytest.mark.long
+async def test_without_the_clone_plugin_the_refusal_offers_to_restart_a_failed_replica(
+    make_topology, tmp_path
+):
+    topology = make_topology(replicas=1, semi_sync=None)
+    master, replica = topology.servers
+    create = "CREATE TABLE app.t (id INT PRIMARY KEY)"
+    replica.execute("SET GLOBAL super_read_only = 0", create)
+    master.execute(create)
+    await wait_until_async(lambda: channel(replica)["Last_SQL_Errno"])
+    async with live_node(topology, tmp_path) as node:
+        request = OperationRequest(name="rebuild", key=replica.key, force=True)
+        with pytest.raises(ChangeRefusedError, match=r"lacks the clone plugin.*start-replica.*errant"):
+            await node.healing.rebuilds.request(request, node.mandate)
+
+
+@pytest.mark.long
 async def test_it_is_refused_before_the_copy_if_the_account_cannot_be_read(make_topology, tmp_path):
     topology = make_topology(replicas=1, semi_sync=None, self_healing=True)
     master, replica = topology.servers

@@ -11,7 +11,7 @@ import pytest
 from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.departure import Departure, DepartureCause, Position
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.reported_replica import ReportedReplica
@@ -55,6 +55,16 @@ def test_a_rebuild_is_refused_with_the_reason_if_a_precondition_fails(servers, r
     plan = rebuild_plan(master(), *servers)
     assert isinstance(plan, Refusal) == (reason is not None), plan
     assert reason is None or reason in plan.reason
+
+
+def test_the_only_replica_supplies_its_own_account_but_a_server_without_a_channel_cannot():
+    def plan_for(target):
+        servers = Servers((master(), target), ReplicationPolicy())
+        request = RebuildRequest(target=key("a"), master=key("m"))
+        return plan_rebuild(request, servers, RejoinRules(queries_account=False))
+
+    assert plan_for(running("a")).steps[-1].options.template == key("a")
+    assert "set ReplicationCredentialsQuery" in plan_for(running("a", master_key=NO_KEY)).reason
 
 
 def test_the_master_is_never_rebuilt():
