@@ -136,7 +136,7 @@ def test_only_an_auto_takeover_chooses_among_several_replicas() -> None:
         ({"applier_state": ThreadState.STOPPED, "last_sql_error": "duplicate key"}, "duplicate key"),
         ({"gtid_errant": "x:1"}, "errant transactions"),
         ({"read_only": False}, "make it read-only first"),
-        ({"log_replica_updates_enabled": False}, "log_replica_updates"),
+        ({"log_bin_enabled": False}, "has no binary log"),
         ({"sql_delay_seconds": 60}, "delayed by 60 s"),
         ({"is_last_check_valid": False, "last_check_error": "refused"}, "is unreachable: refused"),
     ],
