@@ -153,6 +153,8 @@ class ChangeState:
     """Why applications cannot write to a new master although it is writable, or "" if they can."""
     reopened: set[InstanceKey] = field(default_factory=set)
     """The successors that were made writable although the old master was read-only."""
+    side_effects: list[str] = field(default_factory=list)
+    """The unplanned changes to settings, which are added to the summary in the log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

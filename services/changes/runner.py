@@ -331,6 +331,7 @@ class ChangeRunner:
                 await self.store.journal.write(
                     *(env.entry(kind, text, phase=JournalPhase.DONE) for kind, text in texts.items() if text)
                 )
+        conclusion = replace(conclusion, summary="; ".join((conclusion.summary, *env.state.side_effects)))
         await run.journal.note(conclusion.summary)
         start_hooks = await self._schedule_hooks(run, conclusion.for_hooks)
         await run.journal.keep()  # a finished change should have a complete audit log

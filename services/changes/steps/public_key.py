@@ -30,9 +30,10 @@ def public_key_options(session: FencedSession, options: Mapping[str, str]) -> di
 
 
 async def report_key_request(step: Step, env: Environment, session: FencedSession) -> None:
+    fact = f"{session.key} now requests the public key of {step.source}"
+    env.state.side_effects.append(fact)
     await env.journal.note(
-        f"{session.key} now requests the public key of {step.source} "
-        f"(GET_{session.dialect.source_option}PUBLIC_KEY = 1), because caching_sha2_password needs TLS or a "
+        f"{fact} (GET_{session.dialect.source_option}PUBLIC_KEY = 1), because caching_sha2_password needs TLS or a "
         "key, and its channel had neither; to authenticate the source, configure TLS"
     )
 

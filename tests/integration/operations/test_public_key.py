@@ -46,6 +46,7 @@ async def test_a_replica_follows_after_a_failover(topology, tmp_path):
         assert replicates_from(other, new)
         (report,) = await reports(operate, result)
         assert str(other.key) in report
+        assert operate.node.messages_containing(f"{other.key} now requests the public key")
     new.execute("CREATE TABLE app.acknowledged (id INT PRIMARY KEY)")
 
 
