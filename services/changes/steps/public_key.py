@@ -33,8 +33,8 @@ async def report_key_request(step: Step, env: Environment, session: FencedSessio
     fact = f"{session.key} now requests the public key of {step.source}"
     env.state.side_effects.append(fact)
     await env.journal.note(
-        f"{fact} (GET_{session.dialect.source_option}PUBLIC_KEY = 1), because caching_sha2_password needs TLS or a "
-        "key, and its channel had neither; to authenticate the source, configure TLS"
+        f"{fact} (GET_{session.dialect.source_option}PUBLIC_KEY = 1), because caching_sha2_password "
+        "needs TLS or a key, and its channel had neither; to authenticate the source, configure TLS"
     )
 
 

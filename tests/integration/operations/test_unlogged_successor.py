@@ -14,6 +14,8 @@ from services.changes.step_errors import StepFailedError
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
+from services.sandbox.supervisor import Supervisor
+from tests.support.changes.healing import copy_hook
 from tests.support.changes.operation_runner import operation_runner
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.replica_setup import channel
@@ -192,6 +194,36 @@ async def test_a_replica_that_is_behind_needs_force_and_never_follows(make_each_
             await rejoin(operate, behind)
     await write(new)
     assert rows(behind) == had and not replicates_from(behind, new)
+
+
+@pytest.mark.long
+async def test_a_replica_that_returns_behind_is_not_rejoined_but_can_be_rebuilt(
+    make_mariadb_topology, tmp_path
+):
+    topology = make_mariadb_topology(replicas=2, semi_sync=None, options=_OPTIONS, self_healing=True)
+    old, new, absent = topology.servers
+    old.execute("CREATE TABLE app.t (id INT PRIMARY KEY)")
+    await write(*topology.servers)
+    had, settings = rows(absent), {"RejoinPolicy": "auto", "RebuildProcesses": copy_hook(topology.folder)}
+    async with operation_runner(topology, tmp_path, **settings) as operate:
+        node = operate.node
+        absent.stop()
+        await write(old, new)
+        await polled(operate)
+        old.kill()
+        await node.until(lambda: node.promoted_to)
+        absent.start()
+        await node.until(lambda: node.messages_containing("cannot send"))
+        assert rows(absent) == had and not replicates_from(absent, new)
+
+        supervisor = Supervisor([absent], delay_seconds=0.1)
+        try:
+            request = OperationRequest(name="rebuild", key=absent.key, force=True)
+            await node.healing.rebuilds.request(request, node.mandate)
+            await node.until(lambda: node.messages_containing(f"rebuild of {absent.key} done"), 60)
+            await write(new, absent)
+        finally:
+            supervisor.stop()
 
 
 @pytest.mark.long
