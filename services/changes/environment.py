@@ -160,6 +160,8 @@ class ChangeState:
     """The successors that were made writable although the old master was read-only."""
     commit_lock: CommitLock | None = None
     """The lock on the old master of a takeover. The caller of the change ends it after the post hooks."""
+    side_effects: list[str] = field(default_factory=list)
+    """The unplanned changes to settings, which are added to the summary in the log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

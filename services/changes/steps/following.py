@@ -8,9 +8,11 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import at_position, change_source, read_channel
+from services.changes.steps.gap_check import check_past_gap, without_source_history
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.promotion import forget_source, set_semi_sync_replica
+from services.changes.steps.public_key import public_key_options, report_key_request
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -27,6 +29,7 @@ from services.model.plurals import pluralize
 from services.model.rejoin_state import missing_on_successor, why_gtid_state_incomplete
 from services.model.transactions import TransactionSet
 from services.mysql.channel_options import parse_channel_options
+from services.mysql.column_values import flag
 from services.mysql.errors import ConnectError, StatementError
 from services.mysql.external_channels import is_later_position, is_rewound
 from services.mysql.session import FencedSession
@@ -38,6 +41,9 @@ __all__ = ["copy_channel", "rejoin", "set_start_position"]
 
 _BEHIND_BINLOG = 1947
 _POSITION_ATTEMPTS = 50
+# Empty binary logs mean that a DBA has reset them and set the position manually.
+_LOGGED_POSITION = "COALESCE(NULLIF(@@global.gtid_binlog_pos, ''), @@global.gtid_slave_pos)"
+_CURRENT_POSITION = "@@global.gtid_current_pos"
 
 
 @implements(StepKind.FOLLOW)
@@ -50,6 +56,7 @@ async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> No
     channel = await channel_of(session)
     if channel is not None and source_of(channel, env) == step.source:
         if channel["Replica_IO_Running"] != "Yes":
+            await check_past_gap(step, env, session)
             await session.act(session.dialect.start_replica, step=str(step.number))
     elif channel is not None and channel["Replica_IO_Running"] != "No":
         raise StepFailedError(step, f"it already replicates from {configured_source(channel)}")
@@ -91,11 +98,12 @@ async def _create_channel(step: Step, env: Environment, model: InstanceKey) -> N
     if step.semi_sync_replica:
         await set_semi_sync_replica(step, session)
     options = {**template.options, **await _start_options(step, env, session), **template.account.options}
-    if options.get("SSL") != "1" and "PUBLIC_KEY_PATH" not in options:
-        options["GET_PUBLIC_KEY"] = "1"  # the new source may not have cached the account's password yet
+    key = public_key_options(session, options)  # the new source may not have cached the password yet
     await change_source(
-        step, session, await source_endpoint(step, env), options, then=[session.dialect.start_replica]
+        step, session, await source_endpoint(step, env), options | key, then=[session.dialect.start_replica]
     )
+    if key:
+        await report_key_request(step, env, session)
 
 
 async def _start_options(step: Step, env: Environment, session: FencedSession) -> dict[str, str]:
@@ -109,6 +117,7 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
         without_gtid = {"USE_GTID": "no"} if session.dialect.mariadb else {}
         return without_gtid | at_position(row["File"], row["Position"])
     if session.dialect.mariadb:
+        await check_past_gap(step, env, session)
         if await session.is_read_only():
             await _refuse_if_ahead(step, env, session)
             if not env.commit_locks.is_held(step.instance):  # otherwise the switch has set it
@@ -122,6 +131,8 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
 
 async def set_start_position(step: Step, env: Environment, session: FencedSession) -> str | None:
     """Set where a MariaDB server starts to replicate, and return that. Return None if a dump has set it."""
+    if await _has_unlogged_position(step, env, session):
+        return await _set_replica_position(step, session, _CURRENT_POSITION)
     if await _has_loaded_position(step, env, session):
         return None
     return await _set_replica_position(step, session)
@@ -133,19 +144,23 @@ async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession)
     except ConnectError:
         return  # the new master is dead; as its replica, this server can be a failover candidate
     # Only what it has logged counts. Its position may also cover what an external channel's filter skipped.
-    if ahead := await _missing_on_source(session, await _logged_on(session), await executed_on(source)):
+    if ahead := await _missing_on_source(
+        step, env, session, await _logged_on(session), await executed_on(source)
+    ):
         raise StepFailedError(
             step, f"accounts that bypass read_only wrote transactions that {step.source} lacks: {ahead}"
         )
 
 
 async def _missing_on_source(
-    session: FencedSession, ours: TransactionSet, theirs: TransactionSet
+    step: Step, env: Environment, session: FencedSession, ours: TransactionSet, theirs: TransactionSet
 ) -> TransactionSet:
     if not ours - theirs:
         return ours - theirs  # the usual case, which needs no query
     (row,) = await session.read("SELECT @@global.server_id AS id")
-    return missing_on_successor(ours, int(row["id"]), theirs)
+    return await without_source_history(
+        step, env, session, missing_on_successor(ours, int(row["id"]), theirs)
+    )
 
 
 async def _has_loaded_position(step: Step, env: Environment, session: FencedSession) -> bool:
@@ -162,10 +177,24 @@ async def _logged_on(mariadb: FencedSession) -> TransactionSet:
     return parse_set(mariadb, row["state"])
 
 
-async def _set_replica_position(step: Step, session: FencedSession) -> str:
-    """Set gtid_slave_pos, which omits a MariaDB master's own writes, to the binlog position. Return it."""
-    # Empty binary logs mean that a DBA has reset them and set the position manually.
-    position = "COALESCE(NULLIF(@@global.gtid_binlog_pos, ''), @@global.gtid_slave_pos)"
+async def _has_unlogged_position(step: Step, env: Environment, session: FencedSession) -> bool:
+    """Return whether the binlog position omits transactions that the server applied as a replica."""
+    (row,) = await session.read(
+        f"SELECT @@global.log_slave_updates AS logs_all, {_CURRENT_POSITION} AS place"
+    )
+    if flag(row["logs_all"]):
+        return False
+    try:
+        source = await env.sessions.on(step.source)
+    except ConnectError:
+        return True
+    # A position that the source lacks is a leftover from before the binary logs were reset.
+    # Its own writes do not count, because the source may not have received the last of them yet.
+    return await executed_on(source) >= parse_set(session, row["place"]) - await _logged_on(session)
+
+
+async def _set_replica_position(step: Step, session: FencedSession, position: str = _LOGGED_POSITION) -> str:
+    """Set gtid_slave_pos, which omits a MariaDB master's own writes, to ``position``. Return its value."""
     for _ in range(_POSITION_ATTEMPTS):
         try:
             (row,) = await session.act(
@@ -212,7 +241,7 @@ async def rejoin(step: Step, env: Environment) -> None:
         raise StepFailedError(step, "it is writable")
     executed = await executed_on(session)
     theirs = await logged_gtids(await env.sessions.on(step.source))
-    if errant := await _missing_on_source(session, executed, theirs):
+    if errant := await _missing_on_source(step, env, session, executed, theirs):
         raise StepFailedError(
             step, f"it has {pluralize(errant.count, 'transaction')} that {step.source} lacks: {errant}"
         )
@@ -248,9 +277,6 @@ async def check_no_extra(step: Step, env: Environment) -> None:
     channel, held = await channel_and_executed(session)
     if channel is not None:
         held = held | parse_set(session, retrieved_by(channel))
-    if (
-        extra := held
-        - await logged_gtids(await env.sessions.on(step.source))
-        - parse_set(session, step.gtid_set)
-    ):
+    extra = held - await logged_gtids(await env.sessions.on(step.source)) - parse_set(session, step.gtid_set)
+    if extra := await without_source_history(step, env, session, extra):
         raise StepFailedError(step, f"it has transactions that {step.source} lacks: {extra}")

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from services.cluster_record.lost_data import parse_gtids_for, replicas_with_lost_data
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_excluded_from_automation
-from services.model.instance import Instance
+from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.rejoin_state import skipped_transactions, why_not_comparable, written_with_id_of
@@ -37,10 +37,20 @@ from services.planning.step_options import (
     DelayOptions,
     ExternalOptions,
     ReadOnlyOptions,
+    RejoinOptions,
     Threads,
 )
 
-__all__ = ["ACCEPTS_LOSS", "REBUILD", "RebuildRequest", "is_master_again", "plan_rebuild", "steps_after_copy"]
+__all__ = [
+    "ACCEPTS_LOSS",
+    "REBUILD",
+    "RebuildRequest",
+    "is_master_again",
+    "plan_rebuild",
+    "rejoin_with_own_channel",
+    "restart_alternative",
+    "steps_after_copy",
+]
 
 REBUILD = "rebuild"
 ACCEPTS_LOSS = "accept-loss"
@@ -108,6 +118,10 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         ),
     )
     extra = extra_transactions(target, master)
+    account = (
+        f"during the copy, the replication account of {target.key} is kept only in the leader's memory: if "
+        "the rebuild fails or the leader changes, set ReplicationCredentialsQuery and rebuild it again"
+    )
     return Plan(
         name=REBUILD,
         subject=target.key,
@@ -117,8 +131,14 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         notes=(
             f"all data, accounts and binary logs on {target.key} will be deleted",
             *([f"these transactions are on {target.key} but not on the master: {extra}"] if extra else []),
+            *([account] if rejoin_with_own_channel(after) else []),
         ),
     )
+
+
+def rejoin_with_own_channel(steps: Sequence[Step]) -> Step | None:
+    """Return the REJOIN step if it needs the account of the server's own channel, which the copy deletes."""
+    return next((step for step in steps if step.options == RejoinOptions(step.instance)), None)
 
 
 def steps_after_copy(
@@ -126,7 +146,9 @@ def steps_after_copy(
 ) -> Sequence[Step]:
     """Plan the steps after the copy, during which the master may have changed. Raises MoveRefusedError."""
     _check_has_no_replicas(target, master, servers)
-    *prepare, join = attach_steps(target, master, servers, rules, may_acknowledge=not delay_seconds)
+    *prepare, join = attach_steps(
+        target, master, servers, rules, may_acknowledge=not delay_seconds, has_own_channel=target.is_replica
+    )
     forget = step(target, StepKind.FORGET_SOURCE, "remove the replication channel copied from the donor")
     delay = step(
         target,
@@ -142,6 +164,21 @@ def steps_after_copy(
         required=False,
     )
     return [*prepare, events, forget, join, *([delay] if delay_seconds else [])]
+
+
+def restart_alternative(target: Instance, master: Instance) -> str:
+    """Advise on a replica with a stopped SQL thread that cannot be copied. Return "" for any other server.
+
+    The thread may show no error, because a failover clears it when it re-points the replica.
+    """
+    if target.applier_state is not ThreadState.STOPPED or target.master_key != master.key:
+        return ""
+    extra = extra_transactions(target, master)
+    return (
+        f"or, without a copy, correct what stopped the SQL thread of {target.key} and run "
+        f"`orchestray -c start-replica -i {target.key}`"
+        f"{f', which leaves its errant transactions there: {extra}' if extra else ''}"
+    )
 
 
 def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:

@@ -23,7 +23,7 @@ from services.model.rejoin_state import (
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
-from services.planning.compatibility import uses_gtid, why_cannot_follow
+from services.planning.compatibility import uses_gtid, why_cannot_follow, why_would_skip
 from services.planning.external_sources import detach_external_steps, why_filters_would_return
 from services.planning.failover.followers import stays_stopped
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
@@ -163,12 +163,23 @@ def plan_replica_rejoin(
 
 
 def attach_steps(
-    server: Instance, master: Instance, servers: Servers, rules: RejoinRules, *, may_acknowledge: bool = True
+    server: Instance,
+    master: Instance,
+    servers: Servers,
+    rules: RejoinRules,
+    *,
+    may_acknowledge: bool = True,
+    has_own_channel: bool = False,
 ) -> list[Step]:
-    """Return the steps that attach a server with no source, ending with REJOIN. Raises MoveRefusedError."""
+    """Return the steps that attach a server with no source, ending with REJOIN. Raises MoveRefusedError.
+
+    With ``has_own_channel``, the server still has a channel, whose account can be read before it is removed.
+    """
     if reason := why_filters_would_return(server, servers):
         raise MoveRefusedError(reason)
-    template = _channel_template(server, master, servers, queries_account=rules.queries_account)
+    template = _channel_template(
+        server, master, servers, queries_account=rules.queries_account, has_own_channel=has_own_channel
+    )
     like = f", with the channel settings of {template.key}" if template != master else ""
     may_acknowledge = may_acknowledge and server.semi_sync_available and not rules.is_managed
     steps = [
@@ -224,7 +235,9 @@ def _should_acknowledge(template: Instance, new: Instance) -> bool:
     return new.semi_sync_master_enabled if template == new else template.semi_sync_replica_enabled
 
 
-def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries_account: bool) -> Instance:
+def _channel_template(
+    old: Instance, new: Instance, servers: Servers, *, queries_account: bool, has_own_channel: bool
+) -> Instance:
     """Return the server to copy the account and TLS settings from, preferably a replica of the new master."""
     replicas = [
         peer for peer in servers.replicas_of(new.key) if peer.key != old.key and peer.is_last_check_valid
@@ -235,6 +248,8 @@ def _channel_template(old: Instance, new: Instance, servers: Servers, *, queries
             f"the replicas of {new.key} do not use GTID: attach {old.key} as a replica manually"
         )
     if not queries_account and (old.is_mariadb or not by_gtid):
+        if has_own_channel and not old.is_mariadb:
+            return old
         why = "MariaDB has no table for it" if old.is_mariadb else f"{new.key} has no reachable replica"
         other_way = "" if old.is_mariadb else "attach another replica first, or "
         raise MoveRefusedError(
@@ -262,5 +277,7 @@ def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) 
     reason = why_gtid_state_incomplete(before, ours, theirs) or why_cannot_catch_up(old, new)
     if reason:
         raise MoveRefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
+    if reason := why_would_skip(old, new):
+        raise MoveRefusedError(reason)
     if reason := why_cannot_follow(old, new, servers.policy):
         raise MoveRefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")
