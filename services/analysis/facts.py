@@ -61,7 +61,7 @@ class Facts:
     is_group_member: bool
     is_binlog_server: bool
     is_valid: bool  # LastCheckValid
-    answers_with_error: bool  # the last check received an error packet, so the server is up
+    answers_with_error: bool  # the last check failed after the server had replied, so it is up
     is_failing_to_connect: bool
     is_stale: bool  # the binary log position has not advanced for too long
     stuck: CommitWait | None = None  # set if client commits have been waiting for too long

@@ -4,8 +4,8 @@ Rows are evaluated from the top, and the first match wins. The order is the same
 scripts and operators rely on it.
 
 There is one addition. Rows marked ``is_doubted`` assume that a server is dead. If the last check received an
-error packet ("too many connections", "access denied", "host is blocked"), the server is up, and is reported
-as unreachable instead.
+error packet ("too many connections", "access denied", "host is blocked"), or a greeting after which TLS or
+authentication could not be negotiated, the server is up, and is reported as unreachable instead.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ class CheckOutcome(str, Enum):
     LOST = "lost"  # the connection was reset or closed during the check
     NOT_MYSQL = "not-mysql"  # the peer uses another protocol
     DENIED = "denied"  # an error packet: wrong credentials or host not allowed (1044, 1045, 1130, 1698)
-    REJECTED = "rejected"  # any other error packet at connect (1040, 1129, 1203, ...)
+    REJECTED = "rejected"  # any other error packet at connect (1040, 1129, ...), or a failed negotiation
     FAILED = "failed"  # an error packet in the poll itself
     UNKNOWN = "unknown"  # never checked, or read from a file without this field
 

@@ -28,7 +28,9 @@ from services.host import round_trips
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.errors import (
+    AUTHENTICATION_FAILED,
     CERTIFICATE_REFUSED,
+    TLS_FAILED,
     ConnectError,
     LostError,
     StatementError,
@@ -153,8 +155,14 @@ class Connection:
             finally:
                 deadline += round_trips.allowance(_REFUSED_LOGIN_ROUND_TRIPS, key.hostname)
 
-        if login.tls is None or login.tls_always:
-            return await attempt(login.tls)
+        if login.tls is None:
+            return await attempt(None)
+        if login.tls_always:
+            try:
+                return await attempt(login.tls)
+            except OSError as unusable:  # the files are loaded after the greeting, so the server is up
+                text = _unusable_files_text(login.tls, unusable)
+                raise ConnectError(key, CheckOutcome.REJECTED, text, TLS_FAILED) from None
         if key in _requires_tls:
             try:
                 return await attempt(login.tls)
@@ -170,8 +178,7 @@ class Connection:
             try:
                 connection = await attempt(login.tls)
             except OSError as unusable:
-                files = ", ".join(filter(None, login.tls.paths))
-                text = f"the TLS files cannot be used ({files}: {unusable}); without TLS: {error.text}"
+                text = f"{_unusable_files_text(login.tls, unusable)}; without TLS: {error.text}"
                 raise ConnectError(key, error.outcome, text, error.errno) from None
             except ConnectError as with_tls:
                 if error.errno != _ACCESS_DENIED:
@@ -215,8 +222,7 @@ class Connection:
             )
             connection = cls(key, raw, driver)
             remaining = max(0.001, deadline - loop.time())
-            # PyMySQL sets the blocking mode itself, and its connect() accepts an already connected socket.
-            await connection._run_in_thread(partial(driver.connect, raw), remaining)
+            await connection._log_in(remaining, uses_tls=tls is not None)
             round_trips.measure(key.hostname, connection._socket())
         except StatementError as error:
             raw.close()
@@ -229,6 +235,19 @@ class Connection:
             raw.close()
             raise
         return connection
+
+    async def _log_in(self, timeout: float, *, uses_tls: bool) -> None:
+        try:
+            # PyMySQL sets the blocking mode itself, and its connect() accepts an already connected socket.
+            await self._run_in_thread(partial(self._driver.connect, self._raw), timeout)
+        except LostError as error:
+            has_greeted = hasattr(self._driver, "server_version")
+            if error.timed_out or not (uses_tls and has_greeted):
+                raise
+            # Either side ends a TLS handshake that it refuses, and a reset can overtake the alert. If the
+            # server has died instead, the next connection shows that.
+            text = f"the TLS handshake failed: {error.text}"
+            raise ConnectError(self.key, CheckOutcome.REJECTED, text, TLS_FAILED) from None
 
     async def query(self, sql: str, *, timeout: float) -> list[list[Row]]:
         """Run one or more statements, and return a list of rows for each statement.
@@ -345,6 +364,11 @@ class Connection:
 
     def _translate_error(self, error: pymysql.err.MySQLError) -> LostError | StatementError:
         errno = error.args[0] if error.args and isinstance(error.args[0], int) else 0
+        if not errno and isinstance(error, pymysql.err.OperationalError):
+            # The driver gives no number to an authentication exchange that it cannot follow.
+            return self._error_for(AUTHENTICATION_FAILED, f"authentication failed: {error}")
+        if isinstance(cause := getattr(error, "original_exception", None), ssl.SSLError):
+            return self._error_for(errno, str(cause))  # the driver would say that it cannot connect
         return self._error_for(errno, str(error.args[1]) if len(error.args) > 1 else str(error))
 
     def _error_for(self, errno: int, text: str) -> LostError | StatementError:
@@ -419,6 +443,10 @@ class Connection:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+def _unusable_files_text(files: TlsFiles, error: OSError) -> str:
+    return f"the TLS files cannot be used ({', '.join(filter(None, files.paths))}: {error})"
 
 
 def _fetch_all(driver: Any, sql: str) -> list[list[Row]]:

@@ -17,7 +17,9 @@ from services.model.keys import InstanceKey
 from services.mysql.privileges import MYSQL_READS, required_privilege
 
 __all__ = [
+    "AUTHENTICATION_FAILED",
     "CERTIFICATE_REFUSED",
+    "TLS_FAILED",
     "ConnectError",
     "LostError",
     "MySQLError",
@@ -29,10 +31,14 @@ __all__ = [
 
 CERTIFICATE_REFUSED = "certificate verify failed"
 """OpenSSL's text, which is all that the driver passes on."""
+TLS_FAILED = 2026  # CR_SSL_CONNECTION_ERROR
+AUTHENTICATION_FAILED = 2061  # CR_AUTH_PLUGIN_ERR
+_UNKNOWN_PLUGIN = 2059  # CR_AUTH_PLUGIN_CANNOT_LOAD
 _DENIED = frozenset({1044, 1045, 1130, 1251, 1698, 1862, 3118, 3159, 4151})
 """Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""
 
 _LOCKED = "the account is locked: run ALTER USER ... ACCOUNT UNLOCK"
+_PLUGINS = "for the account, use one of the authentication plugins listed in docs/start/servers.md"
 _ADVICE = {
     1040: "the server has too many connections: raise max_connections or close some connections",
     1044: "grant the account the privileges listed in docs/start/servers.md",
@@ -48,6 +54,9 @@ _ADVICE = {
     6038: "GRANT TRANSACTION_GTID_TAG ON *.* TO the account of MySQLTopologyUser",
     1470: "a value, probably the replication password, is longer than the server allows",
     3159: "the server requires TLS: set MySQLTopologyUseMutualTLS or MySQLTopologyUseMixedTLS",
+    TLS_FAILED: "check the server's certificate and tls_version, and orchestray's TLS settings",
+    _UNKNOWN_PLUGIN: _PLUGINS,
+    AUTHENTICATION_FAILED: _PLUGINS,
 }
 
 

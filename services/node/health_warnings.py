@@ -115,11 +115,11 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
 
 
 def refused_certificates(inventory: Inventory, _settings: Settings, _now: float) -> Iterator[str]:
-    """Yield one warning for all such servers. They look dead, although they may be up and writable."""
+    """Yield one warning for all such servers. They are up, and may be writable."""
     known = inventory.instances.values()
     if refused := sorted(server.key for server in known if CERTIFICATE_REFUSED in server.last_check_error):
         yield (
-            f"the TLS certificate of {name_list(refused)} is refused, so these servers may be up but can be "
+            f"the TLS certificate of {name_list(refused)} is refused, so these servers are up but can be "
             "neither monitored nor fenced: renew the certificate, or correct MySQLTopologySSLCAFile"
         )
 

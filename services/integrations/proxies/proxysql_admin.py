@@ -13,7 +13,7 @@ from services.integrations.proxies.hostgroups import Hostgroups, ServerRow, conf
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row, TlsFiles
-from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
+from services.mysql.errors import TLS_FAILED, ConnectError, LostError, MySQLError, StatementError
 from services.mysql.server_socket import ThreadPools
 from services.mysql.session_state import CHARSET_ONLY
 
@@ -139,8 +139,6 @@ class ProxySQLAdmin:
             if isinstance(error, LostError) and reused and not error.timed_out and sql.startswith("SELECT"):
                 return await self._run(sql, may_be_missing=may_be_missing)  # the proxy was restarted
             raise ProxySQLError(_describe_connection_error(error)) from None
-        except OSError as error:
-            raise ProxySQLError(f"is unreachable: {error} (ProxySQLAdminSSLCAFile)") from None
 
     def _login(self) -> Login:
         settings = self._settings()
@@ -151,6 +149,8 @@ class ProxySQLAdmin:
 
 
 def _describe_connection_error(error: MySQLError) -> str:
+    if error.errno == TLS_FAILED:
+        return f"is unreachable: {error.text} (ProxySQLAdminSSLCAFile)"
     if isinstance(error, ConnectError) and error.outcome in (CheckOutcome.DENIED, CheckOutcome.REJECTED):
         return (
             f"rejected the login: {error.text}; check ProxySQLAdminUser and ProxySQLAdminPassword "

@@ -315,5 +315,5 @@ async def test_an_untrusted_certificate_fails_the_connection(server: StandaloneS
     other = server.data_directory / "client-cert.pem"  # not the authority that signed the server's
     tls = Login(login.user, login.password, tls=TlsFiles(ca=str(other)), tls_always=True)
     error = await _connect_error(server.key, tls, timeout=20)
-    assert not error.outcome.has_replied
+    assert error.outcome is CheckOutcome.REJECTED
     assert "certificate" in str(error).lower()
