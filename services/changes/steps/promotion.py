@@ -124,7 +124,8 @@ async def recheck_old_master(step: Step, env: Environment) -> None:
             if not error.outcome.has_replied:
                 remark(f"unreachable: {error.text}")
                 return
-            raise MasterReachableError(step, f"it is reachable: {error.text}") from None
+            fix = "remove that cause so that it can be fenced, or shut it down"
+            raise MasterReachableError(step, f"it is reachable: {error.text}; {fix}") from None
         except LostError:
             continue  # it responded a moment ago, so only a failed reconnect proves that it is dead
         except StatementError as error:
