@@ -155,14 +155,8 @@ class Connection:
             finally:
                 deadline += round_trips.allowance(_REFUSED_LOGIN_ROUND_TRIPS, key.hostname)
 
-        if login.tls is None:
-            return await attempt(None)
-        if login.tls_always:
-            try:
-                return await attempt(login.tls)
-            except OSError as unusable:  # the files are loaded after the greeting, so the server is up
-                text = _unusable_files_text(login.tls, unusable)
-                raise ConnectError(key, CheckOutcome.REJECTED, text, TLS_FAILED) from None
+        if login.tls is None or login.tls_always:
+            return await attempt(login.tls)
         if key in _requires_tls:
             try:
                 return await attempt(login.tls)
@@ -177,8 +171,8 @@ class Connection:
                 raise
             try:
                 connection = await attempt(login.tls)
-            except OSError as unusable:
-                text = f"{_unusable_files_text(login.tls, unusable)}; without TLS: {error.text}"
+            except _UnusableFilesError as unusable:
+                text = f"{unusable.text}; without TLS: {error.text}"
                 raise ConnectError(key, error.outcome, text, error.errno) from None
             except ConnectError as with_tls:
                 if error.errno != _ACCESS_DENIED:
@@ -208,7 +202,7 @@ class Connection:
             await await_greeting(key, raw, deadline, timeout)
             greeted()
             deadline += round_trips.allowance(_AUTHENTICATION_ROUND_TRIPS, key.hostname)
-            options: dict[str, Any] = {"ssl": tls_context(tls)} if tls else {"ssl_disabled": True}
+            options: dict[str, Any] = {"ssl": _context_for(key, tls)} if tls else {"ssl_disabled": True}
             driver = SessionDriver(
                 setup=cls.session_setup,
                 host=login.certificate_name or key.hostname,
@@ -445,8 +439,16 @@ class Connection:
         await self.close()
 
 
-def _unusable_files_text(files: TlsFiles, error: OSError) -> str:
-    return f"the TLS files cannot be used ({', '.join(filter(None, files.paths))}: {error})"
+class _UnusableFilesError(ConnectError):
+    """The server has sent its greeting, but this node's TLS files cannot be loaded."""
+
+
+def _context_for(key: InstanceKey, files: TlsFiles) -> ssl.SSLContext:
+    try:
+        return tls_context(files)
+    except OSError as error:
+        text = f"the TLS files cannot be used ({', '.join(filter(None, files.paths))}: {error})"
+        raise _UnusableFilesError(key, CheckOutcome.REJECTED, text, TLS_FAILED) from None
 
 
 def _fetch_all(driver: Any, sql: str) -> list[list[Row]]:
