@@ -190,6 +190,9 @@ class AnalysisCode(str, Enum):
     """The master came back with less data than it had.
     Action: Keep its data with `set-writeable`, or the replicas' with
     `force-master-failover --accept-loss`."""
+    LEFTOVER_CHANNEL = "LeftoverChannelStructureWarning"
+    """The master has a channel to one of its own replicas, as after a restore.
+    Action: Remove the channel with `reset-replica`."""
     DUPLICATE_SERVER_ID = "DuplicateServerIdStructureWarning"
     """Several replicas or binary log readers share a `server_id`. Action: Give each its own."""
     EXTERNAL_SOURCE = "ExternalSourceStructureWarning"

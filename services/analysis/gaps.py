@@ -28,6 +28,7 @@ from services.analysis.stranded_servers import (
     rebuild_prerequisite,
 )
 from services.analysis.structure import lacks_gtid
+from services.cluster_record.leftover_channels import leftover_channel_advice
 from services.cluster_record.lost_data import describe_data_loss, is_second_writer
 from services.model.durability_policy import UNMANAGED, is_master_in_service
 from services.model.instance import Instance
@@ -87,6 +88,9 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         AnalysisCode.NO_WRITEABLE_MASTER: read_only_ring_warning(instance, topology) if is_master else "",
         AnalysisCode.SECOND_WRITER: second_writer_warning(instance, topology) if is_master else "",
         AnalysisCode.MASTER_LOST_DATA: lost_data_warning(facts) if is_master else "",
+        AnalysisCode.LEFTOVER_CHANNEL: leftover_channel_advice(instance)
+        if is_master and facts.is_valid
+        else "",
         AnalysisCode.APPLIER_BLOCKED: blocked_applier_warning(facts) if is_live and not is_master else "",
         AnalysisCode.EVENTS_ON_REPLICA: "" if is_master or instance.in_group else _events_warning(instance),
     }

@@ -38,6 +38,7 @@ _SERIOUS_WARNINGS = frozenset(
         AnalysisCode.COMMITS_BLOCKED,
         AnalysisCode.CLOSED_MASTER,
         AnalysisCode.MASTER_LOST_DATA,
+        AnalysisCode.LEFTOVER_CHANNEL,
         AnalysisCode.UNPROTECTED_MASTER,
         AnalysisCode.DURABILITY_POLICY_NOT_MET,
         AnalysisCode.APPLIER_BLOCKED,

@@ -14,6 +14,7 @@ from services.changes.reasons import observe_only_reason
 from services.changes.runner import ChangeRunner
 from services.changes.steps.fencing import is_fenced
 from services.changes.steps.replication_account import ReplicationAccount
+from services.cluster_record.leftover_channels import leftover_channel_advice
 from services.config import Settings
 from services.config.settings import values_in_use
 from services.healing.attempts import Attempts
@@ -187,6 +188,8 @@ class ReturningServers:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
+            if master.leftover_source == server.key:  # a rejoin or rebuild would remove that channel
+                pauses = [*pauses, leftover_channel_advice(master)]
             if pauses := [*pauses, *manual_changes(server, master)]:
                 raise RebuildPausedError(f"{'; '.join(pauses)}; {advice}")
             extra = extra_transactions(server, master)

@@ -228,6 +228,9 @@ class Instance(Value, frozen=True, kw_only=True):
     """The previous source of a server that currently has none."""
     detached_at: float = 0.0
     """The time when the server was first seen without a source, on the same clock as ``checked_at``."""
+    leftover_source: InstanceKey = NO_KEY
+    """The source of a master's leftover channel, which is only in ``channels`` and is otherwise ignored."""
+    leftover_receiver_state: ThreadState = ThreadState.NO_THREAD
     is_distant: bool = False
     """Whether the network round trip from this node is long enough to matter in a failover."""
     binlog_coordinates_stale_seconds: float = 0.0

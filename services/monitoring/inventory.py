@@ -11,9 +11,10 @@ from dataclasses import replace
 
 from services.analysis import ReplicationAnalysis
 from services.analysis.live_analysis import LiveAnalysis
+from services.cluster_record.leftover_channels import ignore_leftover_channel, is_still_master, without_source
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.model.keys import InstanceKey, shared_key
+from services.model.keys import NO_KEY, InstanceKey, shared_key
 from services.model.poll_reports import DeltaReport, Report
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.merging import as_promoted, merge, merge_difference
@@ -288,6 +289,10 @@ class Inventory(NamedInstances):
         if known is None:
             return None
         merged = merge_difference(known, report, now=now, utc=utc)
+        if merged.leftover_source != NO_KEY:
+            merged = without_source(merged)  # a running channel reports its progress
+            if not is_still_master(merged, self._instances.get(merged.leftover_source)):
+                self._reports.forget([key])  # only a full report brings its source back
         if report.changes and not self._names.is_empty:  # channels contain source names to resolve
             merged = with_known_names(merged, self._names)
         self._known.put(merged)
@@ -360,7 +365,7 @@ class Inventory(NamedInstances):
                 continue
             merged = self._without_deposed_source(merge(known, seen, now=now, utc=utc))
             failed = self._new_partial_failure(merged)
-            merged = self._put(merged)
+            merged = self._ignore_leftover_channel(known, self._put(merged))
             self.semi_sync.on_full_report(known, merged, now)
             self.cluster_records.polled(known, merged)
             ended = outcome_message(known, merged)
@@ -405,6 +410,10 @@ class Inventory(NamedInstances):
         is_promoted = any(identity.master_key == instance.key for identity in self._identities.values())
         is_stopped = instance.receiver_state is not ThreadState.RUNNING
         return as_promoted(instance, None) if is_promoted and is_stopped else instance
+
+    def _ignore_leftover_channel(self, before: Instance, polled: Instance) -> Instance:
+        master = ignore_leftover_channel(before, polled, self._instances.get(polled.master_key))
+        return polled if master is polled else self._put(master)
 
     def _new_partial_failure(self, merged: Instance) -> str:
         """Return a message for a partial poll failure, unless a server already has the same failure."""

@@ -122,6 +122,7 @@ _WARNING_LABELS = {
     AnalysisCode.APPLIER_BLOCKED: "Cannot apply: source-side semi-sync is on",
     AnalysisCode.DURABILITY_POLICY_NOT_MET: "Does not meet its durability policy",
     AnalysisCode.EVENTS_ON_REPLICA: "Runs scheduled events, but is not the master",
+    AnalysisCode.LEFTOVER_CHANNEL: "Has a leftover replication channel",
     AnalysisCode.EXTERNAL_SOURCE: "Has a problem with its external source",
     AnalysisCode.DUPLICATE_SERVER_ID: "Has replicas that share a server_id",
     AnalysisCode.WRITABLE_REPLICA: "Is a writable replica",
@@ -181,7 +182,7 @@ def _problems(server: Instance, about: StatusContext) -> Iterator[ServerStatus]:
         return
     if about.held_by != NO_KEY and server.master_key == about.held_by:
         yield ServerStatus("pause", "Waiting for the new master", f"{name} is waiting for the new master.")
-    if server.is_replica or server.source_channels:
+    if server.is_replica or (server.source_channels and server.leftover_source == NO_KEY):
         yield from _replication_statuses(server, name, about)
     if server.replication_group_name and server.replication_group_member_state != "ONLINE":
         state = server.replication_group_member_state.lower() or "not online"

@@ -55,6 +55,7 @@ _state = attrgetter(
     "suggested_cluster_alias", "detected_cluster_domain", "last_check_outcome", "is_last_check_valid",
     "read_only", "is_downtimed", "downtime_reason", "configured_group", "has_group_quorum", "is_desynced",
     "external_channels", "dump_threads", "unlisted_replicas", "replication_user",
+    "leftover_source",
 )  # fmt: skip
 
 

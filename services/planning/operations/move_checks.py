@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
+from services.cluster_record.leftover_channels import leftover_channel_advice
 from services.model.addresses import match_nothing
 from services.model.gtid import GtidSyntaxError
 from services.model.instance import Instance, ThreadState
@@ -238,6 +239,8 @@ def check_co_master(servers: Servers, replica: Instance, master: Instance) -> No
     _check_not_secondary(replica)
     if master.master_key == replica.key:
         raise MoveRefusedError(f"instance {replica.key} is already co master of {master.key}")
+    if leftover := leftover_channel_advice(master):
+        raise MoveRefusedError(leftover)
     if not replica.read_only:
         raise MoveRefusedError(f"instance {replica.key} is not read-only; first make it read-only")
     if master.is_co_master:

@@ -1,0 +1,86 @@
+"""Recognizes the channel that a restore from its time as a replica leaves on the recorded master.
+
+Such a channel points to one of the master's own replicas, and by default starts with the server. Taken at
+face value, it makes the two co-masters, or the master a replica once that server loses its source. So the
+master is treated as having no source.
+"""
+
+from __future__ import annotations
+
+from services.cluster_record.lost_data import shares_history
+from services.cluster_record.objections import command_for
+from services.cluster_record.record import Role
+from services.model.channel import Channel, ThreadState, channel_fields
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import NO_KEY
+from services.model.server_runs import is_same_run
+
+__all__ = ["ignore_leftover_channel", "is_still_master", "leftover_channel_advice", "without_source"]
+
+_BLANK = Instance(key=NO_KEY)
+_NO_SOURCE = {name: getattr(_BLANK, name) for name in channel_fields(Channel()) if name != "channel_name"}
+"""The name stays, because the statements that remove the channel need it."""
+
+
+def ignore_leftover_channel(before: Instance, polled: Instance, source: Instance | None) -> Instance:
+    """Return the polled server, without its source if it is the recorded master with a leftover channel.
+
+    A channel remains a leftover until someone starts or changes it, even if ``source`` is replaced.
+    """
+    if polled.cluster_record.master != polled.key or len(polled.channels) > 1 or polled.in_group:
+        return polled
+    has_restarted = not is_same_run(before.started_at, polled.started_at)
+    if before.leftover_source == NO_KEY:
+        is_leftover = _has_appeared_with_restore(before, polled, has_restarted=has_restarted)
+    else:
+        was_started = before.leftover_receiver_state is ThreadState.STOPPED is not polled.receiver_state
+        is_leftover = before.leftover_source == polled.master_key and (has_restarted or not was_started)
+    if not is_leftover:
+        return polled
+    leftover = {"leftover_source": polled.master_key, "leftover_receiver_state": polled.receiver_state}
+    master = without_source(with_fields(polled, leftover))
+    return master if is_still_master(master, source) else polled
+
+
+def _has_appeared_with_restore(before: Instance, polled: Instance, *, has_restarted: bool) -> bool:
+    member = polled.cluster_record.member(polled.master_key)
+    if member is None or member.role is not Role.REPLICA or member.is_detached:
+        return False
+    if not before.started_at or before.master_key != NO_KEY:
+        return False
+    is_stopped = polled.receiver_state is ThreadState.STOPPED
+    if has_restarted:
+        # While this node was down, a DBA had the time to restart the master and to set up co-masters.
+        return is_stopped or polled.read_only or bool(before.checked_at)
+    # A dump brings the channel back without a restart. A channel that has connected knows its source's id.
+    return is_stopped and not polled.read_only and not polled.master_server_id
+
+
+def is_still_master(master: Instance, source: Instance | None) -> bool:
+    """Return False if the leftover channel's source may have taken over, as in a manual switch."""
+    record = master.cluster_record
+    if record.master != master.key:
+        return False
+    if source is None or (record.gtid_set and not shares_history(source, record)):
+        return True
+    is_root, is_writable = not source.master_key.is_server_address, not source.read_only
+    if master.read_only:
+        return not (is_root or is_writable)
+    return not (is_root and is_writable and master.leftover_receiver_state is ThreadState.RUNNING)
+
+
+def without_source(master: Instance) -> Instance:
+    """Clear the fields that describe the server's source. Its channel stays listed in ``channels``."""
+    return with_fields(master, _NO_SOURCE)
+
+
+def leftover_channel_advice(master: Instance) -> str:
+    """Describe the master's leftover channel and the command that removes it. Return "" if it has none."""
+    if master.leftover_source == NO_KEY:
+        return ""
+    state = "stopped" if master.leftover_receiver_state is ThreadState.STOPPED else "running"
+    return (
+        f"the master {master.key} has a leftover, {state} replication channel to {master.leftover_source}, "
+        f"as after a restore: remove it with {command_for('reset-replica', master.key)}"
+    )
