@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+from services.cluster_record.leftover_channels import leftover_channel_advice
 from services.cluster_record.write_gate import Condition, Verdict, WriteReason, write_gate
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
@@ -128,6 +129,8 @@ def _why_no_candidate(
 def _why_cannot_demote(master: Instance, policy: TakeoverPolicy) -> str:
     if not master.is_last_check_valid:
         return f"{master.key} is unreachable: use recover to replace a dead master"
+    if not policy.forced and (leftover := leftover_channel_advice(master)):
+        return leftover
     if master.holds_backend:
         return ": ".join(backend_warning(master))
     if master.is_mariadb and not master.is_replica and not policy.queries_account:
