@@ -33,6 +33,9 @@ class _Marks(Generic[T]):
     def __init__(self) -> None:
         self._marks: deque[tuple[float, T]] = deque()
 
+    def adjust(self, change: Callable[[T], T]) -> None:
+        self._marks = deque((at, change(received)) for at, received in self._marks)
+
     def lag_seconds(self, now: float, received: T, is_applied: Callable[[T], bool]) -> int:
         if len(self._marks) >= _MAX_MARKS:
             self._marks = deque(list(self._marks)[::2])
@@ -57,6 +60,8 @@ class GroupBacklog:
         if member.is_galera_node:
             applied = int(galera.get("wsrep_last_committed") or 0)
             last = applied + int(galera.get("wsrep_local_recv_queue") or 0)
+            # The queue also counts control messages, which get no number, so earlier marks may be too high.
+            self._numbers.adjust(lambda number: min(number, last))
             lag = self._numbers.lag_seconds(now, last, lambda number: number <= applied)
             is_desynced = galera.get("wsrep_local_state") == _DESYNCED
             self._desynced_at = min(self._desynced_at, now) if is_desynced else math.inf

@@ -34,3 +34,13 @@ def test_a_galera_node_counts_as_desynced_only_after_some_seconds():
     polls = ((0, "2"), (1, "2"), (5, "2"), (6, "4"), (7, "2"))
     states = [backlog.apply(node, now, (), {"wsrep_local_state": state}).is_desynced for now, state in polls]
     assert states == [False, False, True, False, False]
+
+
+def test_control_messages_in_the_receive_queue_of_a_galera_node_leave_no_lag_behind():
+    backlog, node = GroupBacklog(), Instance(key=KEY, is_galera_node=True)
+    polls = ((0, 100, 5), (5, 100, 5), (10, 102, 1), (15, 103, 4), (20, 107, 0), (25, 107, 2), (40, 107, 0))
+    nodes = (
+        backlog.apply(node, now, (), {"wsrep_last_committed": last, "wsrep_local_recv_queue": queued})
+        for now, last, queued in polls
+    )
+    assert [polled.replication_lag_seconds for polled in nodes] == [0, 5, 10, 0, 0, 0, 0]
