@@ -16,6 +16,7 @@ from services.integrations.publish.webhooks import Webhooks
 from services.model.keys import InstanceKey
 from services.mysql.column_values import flag
 from services.mysql.connection import Connection
+from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
 from services.policies.integrations import key_value_stores, webhook_policy
 from services.policies.polling import login
@@ -99,7 +100,9 @@ class Publishing:
         try:
             connection = await Connection.open(key, login(self._settings()), timeout=_CONFIRM_SECONDS)
             try:
-                ((row,),) = await connection.query("SELECT @@read_only AS closed", timeout=_CONFIRM_SECONDS)
+                ((row,),) = await connection.query("SELECT @@version AS version", timeout=_CONFIRM_SECONDS)
+                query = f"SELECT {dialect_for(str(row['version'])).is_read_only} AS closed"
+                ((row,),) = await connection.query(query, timeout=_CONFIRM_SECONDS)
             finally:
                 await connection.close()
             deposed = await self._store.clusters.deposed_masters()

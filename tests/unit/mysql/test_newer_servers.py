@@ -1,10 +1,20 @@
 """Behaviour of MariaDB 12 and 13 and of MySQL 26, according to their release notes."""
 
+import re
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from services.config import Settings
 from services.model.coordinates import BinlogCoordinates
 from services.model.lossless import why_not_lossless
 from services.mysql.channel_options import parse_channel_options
+from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
+from services.node.publishing import Publishing
 from services.planning.compatibility import ReplicationPolicy, why_settings_incompatible
+from services.store.store import Store
 from tests.unit.planning import builders
 
 
@@ -32,3 +42,33 @@ def test_a_replica_can_refuse_a_newer_source_despite_the_configuration():
     assert "is OFF" in why_settings_incompatible(
         builders.replica("a", accepts_newer_source=False), source, policy
     )
+
+
+class MariaDB12Connection:
+    """Evaluates a SELECT with SQLite, in which ``read_only`` is the name of a level."""
+
+    def __init__(self, level):
+        self._variables = {"read_only": level, "version": "12.0.2-MariaDB"}
+
+    async def query(self, sql, **_):
+        sql = re.sub(r"@@(?:global\.)?(\w+)", lambda match: repr(self._variables[match[1]]), sql)
+        with closing(sqlite3.connect(":memory:")) as database:
+            database.row_factory = sqlite3.Row
+            return [database.execute(sql).fetchall()]
+
+    async def close(self):
+        """Do nothing, because each query has its own database."""
+
+
+@pytest.mark.parametrize("level", ["OFF", "ON", "NO_LOCK", "NO_LOCK_NO_ADMIN"])
+async def test_mariadb_12_is_published_only_if_its_read_only_level_is_off(level, tmp_path, monkeypatch):
+    async def connect(*_, **__):
+        return MariaDB12Connection(level)
+
+    monkeypatch.setattr(Connection, "open", connect)
+    store = await Store.open(tmp_path / "store.db")
+    try:
+        publishing = Publishing(store, Settings, acts=lambda: True, report=lambda _: None)
+        assert await publishing.masters.confirm(builders.key("m")) is (level == "OFF")
+    finally:
+        await store.close()
