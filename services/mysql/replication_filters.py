@@ -18,8 +18,11 @@ _COLUMNS = {column.upper(): column for column in FILTER_COLUMNS}
 
 
 def filters_of(row: Row) -> Filters:
+    """Return the filters in a normal form. Rewrite rules keep their order, because the first match wins."""
     rules = ((name, _rules(text(row[name]))) for name in FILTER_COLUMNS if row.get(name))
-    return tuple(sorted((name, ",".join(sorted(values))) for name, values in rules))
+    return tuple(
+        sorted((name, ",".join(values if "Rewrite" in name else sorted(values))) for name, values in rules)
+    )
 
 
 def _rules(value: str) -> list[str]:

@@ -209,3 +209,20 @@ def test_the_applier_of_a_privilege_checks_user_does_not_block_a_takeover(mysqld
         assert done.returncode == 0, done.stderr
         source.write()
         source.await_equal_checksums()
+
+
+def test_rewrite_rules_keep_their_order_because_the_first_match_wins(server_binary):
+    with with_external_source(server_binary, 1) as (cluster, source):
+        old, new = cluster.servers
+        if cluster.is_mariadb:
+            change = "SET GLOBAL replicate_rewrite_db = 'x->z,x->a'"
+        else:
+            change = "CHANGE REPLICATION FILTER REPLICATE_REWRITE_DB = ((x, z), (x, a)) FOR CHANNEL ''"
+        execute(old, "STOP REPLICA", change, "START REPLICA")
+        rules = source.status_on(old)["Replicate_Rewrite_DB"]
+        assert rules.index("z") < rules.index("a")
+        cluster.start_node(**source.settings).wait_settled()
+
+        assert not take_over(cluster, old, new).stderr
+
+        assert source.status_on(new)["Replicate_Rewrite_DB"] == rules
