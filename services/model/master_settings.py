@@ -31,7 +31,7 @@ SettingValues = tuple[tuple[str, str], ...]
 
 class Effect(str, Enum):
     CLOSED = "closed"
-    """An ordinary account cannot connect or commit."""
+    """An ordinary account cannot connect or commit, or InnoDB runs in forced recovery."""
     WEAKER = "weaker"
     """Commits are protected less than on the current master."""
     DIFFERENT = "different"

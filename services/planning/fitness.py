@@ -55,10 +55,16 @@ def is_offline(server: Instance) -> bool:
 
 
 def why_closed(server: Instance) -> str:
-    """Return the settings that keep ordinary accounts from connecting or committing and the fix, or ""."""
+    """Return the settings that make the server unfit for the writes of applications and the fix, or ""."""
     found = mismatches(Effect.CLOSED, server, server)
     facts = " and ".join(f"{item.setting.name} = {item.value}" for item in found)
-    return facts and f"has {facts}, so applications cannot write to it ({_fix(server, found)})"
+    is_writable = server.is_mariadb and all(map(_permits_writes_on_mariadb, found))
+    effect = "which is only for rescuing data" if is_writable else "so applications cannot write to it"
+    return facts and f"has {facts}, {effect} ({_fix(server, found)})"
+
+
+def _permits_writes_on_mariadb(found: Mismatch) -> bool:
+    return found.setting.name == "innodb_force_recovery" and found.value in ("1", "2", "3")
 
 
 def closed_warning(server: Instance) -> str:

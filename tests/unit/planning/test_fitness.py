@@ -176,3 +176,13 @@ def test_offline_mode_is_a_finding_only_on_the_master():
     assert not site.inventory.analysis(site.now)
     site.set("m", **OFFLINE)
     assert "offline_mode = OFF" in dict(site.finding().advice)[AnalysisCode.CLOSED_MASTER]
+
+
+@pytest.mark.parametrize(
+    ("version", "level", "is_writable"),
+    [("10.11.6-MariaDB", 3, True), ("10.11.6-MariaDB", 4, False), ("8.4.2", 1, False)],
+)
+def test_forced_recovery_is_said_to_prevent_writes_only_where_it_does(version, level, is_writable):
+    warning = closed_warning(replica("a", version=version, **settings(innodb_force_recovery=level)))
+    assert "restart it with innodb_force_recovery = 0" in warning
+    assert ("cannot write" not in warning) is is_writable
