@@ -113,6 +113,7 @@ class Instance(Value, frozen=True, kw_only=True):
     sync_relay_log: int | None = None
     sync_binlog: int | None = None
     master_settings: SettingValues | None = None  # None if they were never read
+    system_utc_offsets: str = ""  # of the system time zone, in January and in July: UTC+01:00/+02:00
     accepts_newer_source: bool = True  # replica_allow_higher_version_source
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server
@@ -190,6 +191,8 @@ class Instance(Value, frozen=True, kw_only=True):
     replication_group_member_role: str = ""
     replication_group_members: tuple[InstanceKey, ...] = ()
     replication_group_primary_key: InstanceKey = NO_KEY
+    unsettled_group_members: tuple[tuple[InstanceKey, str], ...] = ()
+    """The members that this server lists as RECOVERING or UNREACHABLE, each with that state."""
     group_state: str = ""
     """The Group Replication member state, in any mode. It is OFFLINE if a group is only configured."""
     configured_group: str = ""  # group_replication_group_name, which outlasts the membership

@@ -78,7 +78,7 @@ CHANNEL_OPTIONS: Mapping[str, ChannelOption] = {
     "REQUIRE_TABLE_PRIMARY_KEY_CHECK": ChannelOption(
         ("REQUIRE_TABLE_PRIMARY_KEY_CHECK",), _keyword_literal, (8, 0, 23), _UNSUPPORTED, is_of_applier=True
     ),
-    "GTID_ONLY": ChannelOption(("GTID_ONLY",), _flag_literal, (8, 4), _UNSUPPORTED, is_of_applier=True),
+    "GTID_ONLY": ChannelOption(("GTID_ONLY",), _flag_literal, (8, 0, 27), _UNSUPPORTED, is_of_applier=True),
     "APPLIER_VERSION": ChannelOption(
         ("APPLIER_VERSION",), _int_literal, (26, 7), _UNSUPPORTED, is_of_applier=True
     ),

@@ -374,6 +374,7 @@ _MARIADB_LEVELS = {  # the enum values are converted to 0 or 1
     "read_only": "@@global.read_only <> 'OFF'",
     "super_read_only": "@@global.read_only = 'NO_LOCK_NO_ADMIN'",
 }
+_SYSTEM_OFFSET = "TIMESTAMPDIFF(MINUTE, {0}, CONVERT_TZ({0}, '+00:00', 'SYSTEM'))"
 _SETTINGS = {
     "hostname": "@@global.hostname",
     "report_host": "@@global.report_host",
@@ -385,6 +386,9 @@ _SETTINGS = {
     "sync_relay_log": "@@global.sync_relay_log",
     "sync_binlog": "@@global.sync_binlog",
     "server_time": "UNIX_TIMESTAMP()",
+    # Fixed dates, so that the result does not depend on the season of the poll.
+    "january_offset": _SYSTEM_OFFSET.format("'2026-01-15 12:00:00'"),
+    "july_offset": _SYSTEM_OFFSET.format("'2026-07-15 12:00:00'"),
 }
 _ORACLE_SETTINGS = {**_SETTINGS, "server_uuid": "@@global.server_uuid"}
 _MARIADB_EXECUTED = "CONCAT_WS(',', @@global.gtid_binlog_state, @@global.gtid_slave_pos)"
@@ -454,6 +458,7 @@ _MARIADB_12 = replace(
 DIALECTS: tuple[Dialect, ...] = (
     replace(_MYSQL_84, name="MySQL 26.7", since=(26, 7)),
     _MYSQL_84,
+    replace(_MYSQL_8023, name="MySQL 8.0.27", since=(8, 0, 27)),
     _MYSQL_8023,
     replace(_MYSQL_57, name="MySQL 8.0.19", since=(8, 0, 19)),
     replace(_MYSQL_57, name="MySQL 8.0", since=_MEMBER_ROLES_SINCE),

@@ -33,6 +33,7 @@ _NO_GROUP: dict[str, Any] = {
     for name in (
         "replication_group_name", "replication_group_is_single_primary", "replication_group_member_state",
         "replication_group_member_role", "replication_group_members", "replication_group_primary_key",
+        "unsettled_group_members",
     )
 }  # fmt: skip
 
@@ -74,15 +75,30 @@ def apply_settings(instance: Instance, row: Row) -> Instance:
             "log_replica_updates_enabled": flag(row["log_replica_updates"]),
             "relay_log_recovery": flag(row.get("relay_log_recovery", 0)),
             **{name: int(row[name]) for name in ("sync_relay_log", "sync_binlog") if name in row},
+            "system_utc_offsets": _format_offsets(row.get("january_offset"), row.get("july_offset")),
         },
     )
+
+
+def _format_offsets(*minutes: Any) -> str:
+    """Name a time zone by its distinct offsets from UTC. Return "" if they are unknown."""
+    if None in minutes:
+        return ""
+    offsets = list(dict.fromkeys(map(int, minutes)))
+    texts = (
+        f"{'-' if offset < 0 else '+'}{abs(offset) // 60:02}:{abs(offset) % 60:02}" for offset in offsets
+    )
+    return "UTC" + ("/".join(texts) if any(offsets) else "")
 
 
 def apply_master_settings(instance: Instance, variables: Sequence[Row]) -> Instance:
     """Return the instance updated with the settings that matter to a master, unless the query failed."""
     if not variables:
         return instance
-    return with_fields(instance, {"master_settings": setting_values(named_values(variables))})
+    values = dict(named_values(variables))
+    if instance.system_utc_offsets:  # MariaDB keeps the name from its start, such as CET or CEST
+        values["system_time_zone"] = instance.system_utc_offsets
+    return with_fields(instance, {"master_settings": setting_values(values)})
 
 
 def apply_semi_sync(instance: Instance, variables: Iterable[Row], status: Iterable[Row]) -> Instance:
@@ -123,6 +139,7 @@ def apply_group(instance: Instance, variables: Iterable[Row], members: Sequence[
     values = named_values(variables)
     own_row = None
     others: list[InstanceKey] = []
+    unsettled: list[tuple[InstanceKey, str]] = []
     primary = NO_KEY
     for row in members:
         if text(row["state"]) == "OFFLINE" or not row["host"]:
@@ -135,6 +152,8 @@ def apply_group(instance: Instance, variables: Iterable[Row], members: Sequence[
             others.append(key)
         if text(row["role"]) == "PRIMARY":
             primary = key
+        if text(row["state"]) in ("RECOVERING", "UNREACHABLE"):
+            unsettled.append((key, text(row["state"])))
     name = values.get("group_replication_group_name", "")
     state = (text(own_row["state"]) if own_row is not None else "OFFLINE") if name else ""
     unreachable = sum(text(row["state"]) == "UNREACHABLE" for row in members)
@@ -153,6 +172,7 @@ def apply_group(instance: Instance, variables: Iterable[Row], members: Sequence[
             "replication_group_member_role": text(own_row["role"]),
             "replication_group_members": tuple(sorted(others)),
             "replication_group_primary_key": primary,
+            "unsettled_group_members": tuple(sorted(unsettled)),
         },
     )
 

@@ -212,3 +212,17 @@ def test_a_binlog_reader_is_not_listed_as_a_replica(tmp_path):
                 assert "127.0.0.9" not in str(cluster.node.instances()) + cluster.node.log_text
             finally:
                 reader.kill()
+
+
+@long
+def test_gtid_only_is_copied_to_a_demoted_master_on_8_0():
+    with self_healing_cluster(find_mysqld("8.0"), 1) as cluster:
+        old, new = cluster.servers
+        change = "CHANGE REPLICATION SOURCE TO GTID_ONLY = 1, REQUIRE_ROW_FORMAT = 1"
+        new.execute("STOP REPLICA", change, "START REPLICA")
+        cluster.start_node(DurabilityPolicy="unmanaged")
+
+        run_successfully(cluster, "graceful-master-takeover-auto", "-i", old.key, "-d", new.key)
+
+        (row,) = old.query("SELECT GTID_ONLY FROM performance_schema.replication_connection_configuration")
+        assert row["GTID_ONLY"] == "1"

@@ -8,7 +8,7 @@ import pytest
 from services.changes.errors import ChangeRefusedError
 from services.model.master_settings import MASTER_SETTINGS, VARIABLE_NAMES, Effect
 from services.mysql.poll import PolledServer
-from services.planning.fitness import drawbacks, is_closed, mismatches
+from services.planning.fitness import drawbacks, is_closed, mismatches, why_closed
 from tests.support.changes.dba_actions import run_command
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.operation_runner import operation_runner
@@ -160,3 +160,35 @@ def test_a_successor_that_rejects_clients_fails_the_recovery_and_is_reported_unt
         successor.execute(f"SET GLOBAL {variable} = OFF")
         cluster.write()
         cluster.until(lambda: "MasterRejectsClients" not in cluster.findings(successor), 15)
+
+
+@pytest.mark.long
+async def test_mariadb_in_forced_recovery_takes_writes_but_is_not_fit(make_mariadb_topology):
+    harness = RecoveryHarness(make_mariadb_topology(replicas=1, semi_sync=None))
+    harness.create_table()
+    harness.master.options["innodb-force-recovery"] = "2"
+    harness.master.restart()
+    await harness.poll_all()
+
+    why = why_closed(harness.seen[harness.master.key])
+
+    assert application_can_write(harness, harness.master)
+    assert "innodb_force_recovery = 2" in why and "cannot write" not in why
+
+
+@pytest.mark.long
+async def test_system_time_zones_are_compared_by_their_offsets(make_cluster, monkeypatch):
+    """The zones have equal rules but other names, as one zone has on MariaDB in summer and in winter."""
+    monkeypatch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
+    harness = make_cluster()
+    same, other = harness.replicas
+    for server, zone in ((same, "MEZ-1MESZ,M3.5.0,M10.5.0/3"), (other, "CET-1")):
+        monkeypatch.setenv("TZ", zone)
+        server.restart()
+    await harness.poll_all()
+    master = harness.seen[harness.master.key]
+
+    assert same.variable("system_time_zone") != harness.master.variable("system_time_zone")
+    assert not mismatches(Effect.DIFFERENT, harness.seen[same.key], master)
+    (found,) = mismatches(Effect.DIFFERENT, harness.seen[other.key], master)
+    assert str(found) == "system_time_zone is 'UTC+01:00' instead of 'UTC+01:00/+02:00'"

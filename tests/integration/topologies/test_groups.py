@@ -1,11 +1,15 @@
 """Replication groups and Galera clusters with an asynchronous replica, watched by a real node."""
 
+import asyncio
 from contextlib import ExitStack
 
 import pytest
 
-from tests.support.backends.replicated_groups import WatchedGroup
+from services.mysql.connection import Login
+from services.mysql.poll import PolledServer
+from tests.support.backends.replicated_groups import LoggingGalera, WatchedGroup
 from tests.support.nodes.node import orchestray
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
@@ -167,3 +171,47 @@ def test_a_takeover_in_a_quiet_group_waits_for_a_backup_lock_and_a_running_chann
         primary.execute("STOP REPLICA FOR CHANNEL 'feed'")
         done = client(*command)
         assert done.returncode == 0, done.stderr
+
+
+async def test_a_galera_node_has_no_lag_after_a_lock_during_which_it_queued_control_messages(mariadbd):
+    def last_received(server):
+        return int(server.status("wsrep_last_committed")) + int(server.status("wsrep_local_recv_queue"))
+
+    with ExitStack() as endings:
+        endings.callback((group := LoggingGalera(mariadbd)).destroy)
+        group.start()
+        writer, locked, other = group.servers
+        writer.execute("CREATE DATABASE x", "CREATE TABLE x.t (id INT PRIMARY KEY AUTO_INCREMENT)")
+        polled = await PolledServer.connect(locked.key, Login(locked.user, locked.password), timeout=20)
+        endings.callback(polled.connection.abort)
+        with other.root(60) as earlier, locked.root(60) as backup:
+            earlier.query("FLUSH TABLES WITH READ LOCK")
+            writer.execute(*["INSERT INTO x.t VALUES ()"] * 1500)
+            wait_until(lambda: locked.status("wsrep_last_committed") == writer.status("wsrep_last_committed"))
+            backup.query("FLUSH TABLES WITH READ LOCK")
+            writer.execute("INSERT INTO x.t VALUES ()")
+            earlier.query("UNLOCK TABLES")  # as it catches up, the group announces its progress
+            wait_until(lambda: last_received(locked) > last_received(writer))
+            await polled.poll(timeout=20)
+            await asyncio.sleep(1)
+            assert (await polled.poll(timeout=20)).replication_lag_seconds
+        wait_until(lambda: locked.status("wsrep_local_recv_queue") == "0")
+
+        assert (await polled.poll(timeout=20)).replication_lag_seconds == 0
+
+
+@pytest.mark.parametrize("kind", ["single-primary"])
+def test_the_dry_run_of_a_takeover_is_refused_while_any_member_is_recovering(site, kind):
+    primary, new, joining = site.group.servers
+    joining.execute("STOP GROUP_REPLICATION", timeout_seconds=60)
+    primary.execute("CREATE DATABASE missed")
+    joining.execute(
+        "CHANGE REPLICATION SOURCE TO SOURCE_PASSWORD = 'wrong' FOR CHANNEL 'group_replication_recovery'",
+        "START GROUP_REPLICATION",
+        timeout_seconds=60,
+    )
+    site.until(lambda: "RECOVERING" in str(site.node.api("cluster/shop")))
+
+    planned = client(site, "graceful-master-takeover", "-a", "shop", "-d", new.key, "--dry-run")
+
+    assert planned.returncode and f"{joining.key} is RECOVERING" in planned.stderr

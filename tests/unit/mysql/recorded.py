@@ -162,7 +162,7 @@ def recorded_results(server: str) -> dict[Topic, list[dict[str, Any]]]:
                 "hostname": "db7", "report_host": "db7.example", "version": version,
                 "version_comment": comment, "log_bin": 1, "binlog_row_image": "FULL", "server_uuid": UUID,
                 "log_replica_updates": 1, "relay_log_recovery": 1, "sync_relay_log": 10000, "sync_binlog": 1,
-                "server_time": 1_800_000_000,
+                "server_time": 1_800_000_000, "january_offset": 0, "july_offset": 0,
             }
         ],
         Topic.LOG_START: [{"Event_type": "Gtid_list", "Info": "[0-5-2]"}],

@@ -97,6 +97,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "relay_log_recovery": EVERYWHERE,
     "sync_relay_log": EVERYWHERE,
     "sync_binlog": EVERYWHERE,
+    "system_utc_offsets": EVERYWHERE,
     "group_state": MYSQL_8,
     "configured_group": MYSQL_8,
     "replication_group_name": MYSQL_8,
