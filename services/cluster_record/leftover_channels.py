@@ -62,12 +62,13 @@ def is_still_master(master: Instance, source: Instance | None) -> bool:
     record = master.cluster_record
     if record.master != master.key:
         return False
-    if source is None or (record.gtid_set and not shares_history(source, record)):
+    if source is None:
         return True
-    is_root, is_writable = not source.master_key.is_server_address, not source.read_only
-    if master.read_only:
-        return not (is_root or is_writable)
-    return not (is_root and is_writable and master.leftover_receiver_state is ThreadState.RUNNING)
+    is_root = not source.master_key.is_server_address
+    is_writer = not source.read_only and (not record.gtid_set or shares_history(source, record))
+    if master.read_only:  # even an empty root must stay in the tree, or it would be proposed as a master
+        return not (is_root or is_writer)
+    return not (is_root and is_writer and master.leftover_receiver_state is ThreadState.RUNNING)
 
 
 def without_source(master: Instance) -> Instance:
