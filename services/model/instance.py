@@ -37,7 +37,7 @@ class CheckOutcome(str, Enum):
     LOST = "lost"  # the connection was reset or closed during the check
     NOT_MYSQL = "not-mysql"  # the peer uses another protocol
     DENIED = "denied"  # an error packet: wrong credentials or host not allowed (1044, 1045, 1130, 1698)
-    REJECTED = "rejected"  # any other error packet at connect (1040, 1129, 1203, ...)
+    REJECTED = "rejected"  # any other error packet at connect (1040, 1129, ...), or a failed negotiation
     FAILED = "failed"  # an error packet in the poll itself
     UNKNOWN = "unknown"  # never checked, or read from a file without this field
 
@@ -113,6 +113,7 @@ class Instance(Value, frozen=True, kw_only=True):
     sync_relay_log: int | None = None
     sync_binlog: int | None = None
     master_settings: SettingValues | None = None  # None if they were never read
+    system_utc_offsets: str = ""  # of the system time zone, in January and in July: UTC+01:00/+02:00
     accepts_newer_source: bool = True  # replica_allow_higher_version_source
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server
@@ -190,6 +191,8 @@ class Instance(Value, frozen=True, kw_only=True):
     replication_group_member_role: str = ""
     replication_group_members: tuple[InstanceKey, ...] = ()
     replication_group_primary_key: InstanceKey = NO_KEY
+    unsettled_group_members: tuple[tuple[InstanceKey, str], ...] = ()
+    """The members that this server lists as RECOVERING or UNREACHABLE, each with that state."""
     group_state: str = ""
     """The Group Replication member state, in any mode. It is OFFLINE if a group is only configured."""
     configured_group: str = ""  # group_replication_group_name, which outlasts the membership
@@ -228,6 +231,9 @@ class Instance(Value, frozen=True, kw_only=True):
     """The previous source of a server that currently has none."""
     detached_at: float = 0.0
     """The time when the server was first seen without a source, on the same clock as ``checked_at``."""
+    leftover_source: InstanceKey = NO_KEY
+    """The source of a master's leftover channel, which is only in ``channels`` and is otherwise ignored."""
+    leftover_receiver_state: ThreadState = ThreadState.NO_THREAD
     is_distant: bool = False
     """Whether the network round trip from this node is long enough to matter in a failover."""
     binlog_coordinates_stale_seconds: float = 0.0

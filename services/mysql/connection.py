@@ -28,7 +28,9 @@ from services.host import round_trips
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.errors import (
+    AUTHENTICATION_FAILED,
     CERTIFICATE_REFUSED,
+    TLS_FAILED,
     ConnectError,
     LostError,
     StatementError,
@@ -169,9 +171,8 @@ class Connection:
                 raise
             try:
                 connection = await attempt(login.tls)
-            except OSError as unusable:
-                files = ", ".join(filter(None, login.tls.paths))
-                text = f"the TLS files cannot be used ({files}: {unusable}); without TLS: {error.text}"
+            except _UnusableFilesError as unusable:
+                text = f"{unusable.text}; without TLS: {error.text}"
                 raise ConnectError(key, error.outcome, text, error.errno) from None
             except ConnectError as with_tls:
                 if error.errno != _ACCESS_DENIED:
@@ -201,7 +202,7 @@ class Connection:
             await await_greeting(key, raw, deadline, timeout)
             greeted()
             deadline += round_trips.allowance(_AUTHENTICATION_ROUND_TRIPS, key.hostname)
-            options: dict[str, Any] = {"ssl": tls_context(tls)} if tls else {"ssl_disabled": True}
+            options: dict[str, Any] = {"ssl": _context_for(key, tls)} if tls else {"ssl_disabled": True}
             driver = SessionDriver(
                 setup=cls.session_setup,
                 host=login.certificate_name or key.hostname,
@@ -215,8 +216,7 @@ class Connection:
             )
             connection = cls(key, raw, driver)
             remaining = max(0.001, deadline - loop.time())
-            # PyMySQL sets the blocking mode itself, and its connect() accepts an already connected socket.
-            await connection._run_in_thread(partial(driver.connect, raw), remaining)
+            await connection._log_in(remaining, uses_tls=tls is not None)
             round_trips.measure(key.hostname, connection._socket())
         except StatementError as error:
             raw.close()
@@ -229,6 +229,19 @@ class Connection:
             raw.close()
             raise
         return connection
+
+    async def _log_in(self, timeout: float, *, uses_tls: bool) -> None:
+        try:
+            # PyMySQL sets the blocking mode itself, and its connect() accepts an already connected socket.
+            await self._run_in_thread(partial(self._driver.connect, self._raw), timeout)
+        except LostError as error:
+            has_greeted = hasattr(self._driver, "server_version")
+            if error.timed_out or not (uses_tls and has_greeted):
+                raise
+            # Either side ends a TLS handshake that it refuses, and a reset can overtake the alert. If the
+            # server has died instead, the next connection shows that.
+            text = f"the TLS handshake failed: {error.text}"
+            raise ConnectError(self.key, CheckOutcome.REJECTED, text, TLS_FAILED) from None
 
     async def query(self, sql: str, *, timeout: float) -> list[list[Row]]:
         """Run one or more statements, and return a list of rows for each statement.
@@ -345,6 +358,11 @@ class Connection:
 
     def _translate_error(self, error: pymysql.err.MySQLError) -> LostError | StatementError:
         errno = error.args[0] if error.args and isinstance(error.args[0], int) else 0
+        if not errno and isinstance(error, pymysql.err.OperationalError):
+            # The driver gives no number to an authentication exchange that it cannot follow.
+            return self._error_for(AUTHENTICATION_FAILED, f"authentication failed: {error}")
+        if isinstance(cause := getattr(error, "original_exception", None), ssl.SSLError):
+            return self._error_for(errno, str(cause))  # the driver would say that it cannot connect
         return self._error_for(errno, str(error.args[1]) if len(error.args) > 1 else str(error))
 
     def _error_for(self, errno: int, text: str) -> LostError | StatementError:
@@ -419,6 +437,18 @@ class Connection:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+class _UnusableFilesError(ConnectError):
+    """The server has sent its greeting, but this node's TLS files cannot be loaded."""
+
+
+def _context_for(key: InstanceKey, files: TlsFiles) -> ssl.SSLContext:
+    try:
+        return tls_context(files)
+    except OSError as error:
+        text = f"the TLS files cannot be used ({', '.join(filter(None, files.paths))}: {error})"
+        raise _UnusableFilesError(key, CheckOutcome.REJECTED, text, TLS_FAILED) from None
 
 
 def _fetch_all(driver: Any, sql: str) -> list[list[Row]]:
