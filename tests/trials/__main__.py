@@ -19,6 +19,7 @@ from pathlib import Path
 from pydantic import TypeAdapter
 
 from services.sandbox.errors import SandboxError
+from tests.trials.ailments import with_ailments
 from tests.trials.managed import as_managed
 from tests.trials.operations import with_operation
 from tests.trials.rig import Rig
@@ -32,22 +33,12 @@ from tests.trials.walks.tiers import PROMISED_TIERS, tier_of
 from tests.trials.walks.walk import Walk
 
 _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
-_DRAW = {
-    Scenario: lambda seed: with_surroundings(scenario_of(seed)),
-    TopologyWalk: topology_walk_of,
-}
 Trial = Scenario | Walk | TopologyWalk
 
 
 def main() -> int:
     args = _arguments()
     scenarios = list({scenario.name: scenario for scenario in args.trials}.values())
-    if args.plain:
-        scenarios = [replace(scenario, surroundings=Surroundings()) for scenario in scenarios]
-    if args.operations:
-        scenarios = [scenario if scenario.operation else with_operation(scenario) for scenario in scenarios]
-    if args.managed:
-        scenarios = [scenario if scenario.policy else as_managed(scenario) for scenario in scenarios]
     if args.list:
         print("\n".join(f"{scenario.name}: {scenario}" for scenario in scenarios))
         return 0
@@ -94,7 +85,7 @@ def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[s
         elif not args.walk:
             if any(map(needs_keyring, scenarios)):
                 rig.prepare_keyrings(cleanup)
-            rig.start_shared_node(cleanup, is_managed=any(scenario.policy for scenario in scenarios))
+            rig.start_shared_node(cleanup, scenarios)
             cleanup.callback(lambda: (logs / "node.log").write_text(rig.node.log_text))
         run = rig.topology_walk if args.topologies else rig.walk if args.walk else rig.run
         pool = ThreadPoolExecutor(args.jobs)
@@ -140,7 +131,7 @@ def _arguments() -> argparse.Namespace:
         "--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing"
     )
     add("--tiers", type=int, nargs="+", choices=(1, 2, 3), default=PROMISED_TIERS, help="of walks (1 2)")
-    add("--plain", action="store_true", help="without the drawn server settings and binary log reader")
+    add("--plain", action="store_true", help="without the drawn server settings, reader and ailments")
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
     add("--mariadb", default="", metavar="VERSION", help="10.5 or 11.8, for the even seeds")
     add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
@@ -151,12 +142,12 @@ def _arguments() -> argparse.Namespace:
     add("--set", type=_setting, action="append", default=[], metavar="KEY=JSON", help="a setting of the node")
     args = parser.parse_args()
     kind = TopologyWalk if args.topologies else Walk if args.walk else Scenario
-    try:
-        args.trials = [scenario for word in args.trials for scenario in _scenarios(word, kind, args.tiers)]
-    except argparse.ArgumentTypeError as error:
-        parser.error(str(error))
     if args.plain and kind is not Scenario:
         parser.error("--plain does not apply to walks")
+    try:
+        args.trials = [scenario for word in args.trials for scenario in _scenarios(word, kind, args)]
+    except argparse.ArgumentTypeError as error:
+        parser.error(str(error))
     if args.jobs < 1:
         parser.error("--jobs must be at least 1")
     if args.checkout and not (args.checkout / "orchestray" / "__init__.py").is_file():
@@ -164,16 +155,34 @@ def _arguments() -> argparse.Namespace:
     return args
 
 
-def _scenarios(word: str, kind: type[Trial], tiers: list[int]) -> list[Trial]:
+def _scenarios(word: str, kind: type[Trial], args: argparse.Namespace) -> list[Trial]:
     if match := re.fullmatch(r"(\d+)(?:-(\d+))?", word):
         seeds = range(int(match[1]), int(match[2] or match[1]) + 1)
         if not seeds:
             raise argparse.ArgumentTypeError(f"the range {word} is empty")
-        return [walk_of(seed, tiers) if kind is Walk else _DRAW[kind](seed) for seed in seeds]
+        return [_draw(seed, args) for seed in seeds]
     try:
-        return [TypeAdapter(kind).validate_json(Path(word).read_bytes())]
+        trial = TypeAdapter(kind).validate_json(Path(word).read_bytes())
     except (OSError, ValueError) as error:
         raise argparse.ArgumentTypeError(f"{word} is neither a seed nor a scenario file: {error}") from None
+    return [_as_requested(trial, args) if kind is Scenario else trial]
+
+
+def _draw(seed: int, args: argparse.Namespace) -> Trial:
+    if args.walk:
+        return walk_of(seed, args.tiers)
+    if args.topologies:
+        return topology_walk_of(seed)
+    scenario = _as_requested(with_surroundings(scenario_of(seed)), args)
+    return scenario if args.plain else with_ailments(scenario)
+
+
+def _as_requested(scenario: Scenario, args: argparse.Namespace) -> Scenario:
+    if args.plain:
+        scenario = replace(scenario, surroundings=Surroundings())
+    if args.operations and not scenario.operation:
+        return with_operation(scenario)
+    return as_managed(scenario) if args.managed and not scenario.policy else scenario
 
 
 def _setting(word: str) -> tuple[str, object]:

@@ -20,7 +20,7 @@ from tests.chaos.network import Host, Network
 from tests.support.hosts.namespaces import Namespace
 from tests.support.waiting import wait_until
 from tests.trials.evidence import State
-from tests.trials.scenario import MASTER, NODE, Scenario
+from tests.trials.scenario import MASTER, NODE, Condition, Scenario
 from tests.trials.server_settings import TrialServer, option_of, ordinary_session
 
 SETUP_SECONDS = 40
@@ -44,6 +44,7 @@ class Cluster:
         self, scenario: Scenario, mysqld: Mysqld, accounts: Accounts, network: Network, folder: Path
     ) -> None:
         self.scenario, self.accounts, self.folder = scenario, accounts, folder
+        self.privileged_account = Account("owner", accounts.application.password)
         self.flavour = mysqld.flavour
         self.is_mariadb = scenario.flavour == "mariadb"
         self.layout = scenario.initial_layout()
@@ -144,6 +145,10 @@ class Cluster:
         self[name].execute(
             *account_statements(self.accounts, grants, flavour.reads, table=MARIADB.account_table)
         )
+        if self.scenario.privileged:
+            account = self.privileged_account
+            grant = f"GRANT ALL PRIVILEGES ON *.* TO {account.user} IDENTIFIED BY '{account.password}'"
+            self[name].execute("SET sql_log_bin = 0", grant)
         if name != self.master:
             self.set_read_only(name, read_only=True)
 
@@ -237,9 +242,12 @@ class Cluster:
             values = self._read(name)
         except pymysql.OperationalError:  # fencing kills every client connection, including this one
             values = self._read(name)
+        source, is_writable = self.name_of(values.get("source_host", "")), values["read_only"] in (0, "OFF")
+        is_unpromoted = bool(source) and self.scenario.condition_of(name) is Condition.WRITABLE
         return State(
-            source=self.name_of(values.get("source_host", "")),
-            writable=values["read_only"] in (0, "OFF"),
+            source=source,
+            writable=is_writable and not is_unpromoted,
+            left_writable=is_writable and is_unpromoted,
             io_running=values.get("replica_io_running") == "Yes",
             sql_running=values.get("replica_sql_running") == "Yes",
             acknowledges=values["rpl_semi_sync_replica_enabled"] == 1,

@@ -148,6 +148,10 @@ class Console:
             lossless=reply["Loss"]["IsLossless"],
             lost=tuple(self._name(replica["InstanceKey"]) for replica in reply["LostReplicas"]),
             will_hang=any("will hang" in note for note in reply["Notes"]),
+            needs_human=any(
+                loss["Outcome"] == "needs-human" and loss["Lost"] == str(self._cluster[MASTER].key)
+                for loss in reply["Survival"]
+            ),
             summary=self.with_names(reply["Summary"]),
         )
 

@@ -25,6 +25,8 @@ class State:
 
     source: str = ""
     writable: bool = False
+    left_writable: bool = False
+    """Set instead of ``writable`` on the replica that the scenario made writable, while it has a source."""
     io_running: bool = False
     sql_running: bool = False
     acknowledges: bool = False
@@ -42,7 +44,13 @@ class Rehearsal:
     lossless: bool = False
     lost: tuple[str, ...] = ()
     will_hang: bool = False
+    needs_human: bool = False
+    """The outlook for the loss of the master is "needs a human"."""
     summary: str = ""
+
+    @property
+    def promises_writes(self) -> bool:
+        return bool(self.successor) and not self.will_hang and not self.needs_human
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,12 +9,12 @@ from dataclasses import replace
 from tests.chaos.checker import Violation
 from tests.trials.evidence import Evidence, State
 from tests.trials.fitness import unfit_successor, unreported_settings
-from tests.trials.oracle import Duty, expect
-from tests.trials.scenario import MASTER, NOT_APPLYING, Change, Condition, Fault, Scenario
+from tests.trials.oracle import Duty, can_acknowledge, expect, is_bound_by_outlook, is_cut
+from tests.trials.scenario import MASTER, NODE, ONLY_RECEIVING, Change, Condition, Fault, Scenario
 from tests.trials.verdict import Outcome, Verdict, overlapping_writers
 
 POLICIES = [f"{policy}.{last}" for policy in ("lossless", "cross-zone") for last in ("block", "continue")]
-_UNSUITABLE = NOT_APPLYING | {Condition.FILTERED}
+_UNSUITABLE = {Condition.FILTERED, Condition.DOWNTIMED, Condition.MAINTENANCE}
 _NEEDS_DBA = {
     Condition.DELAYED,
     Condition.FILTERED,
@@ -58,7 +58,7 @@ def must_commit(evidence: Evidence) -> bool:
     scenario, duty = evidence.scenario, expect(evidence).duty
     if duty is Duty.MAY_REFUSE and scenario.fault is not Fault.RESTART_READ_ONLY:
         return False
-    if scenario.policy.endswith("continue"):
+    if scenario.policy.endswith("continue") or is_bound_by_outlook(evidence):
         return True
     master = next(
         (name for name, state in evidence.unaided.items() if state.writable and name != MASTER), MASTER
@@ -68,10 +68,17 @@ def must_commit(evidence: Evidence) -> bool:
     zones = {
         name: number % 3 if "cross" in scenario.policy else name for number, name in enumerate(scenario.names)
     }
+    # Without access to the master, the node releases waiting commits only through a replica that applies.
+    unsuitable = {
+        Condition.FILTERED,
+        Condition.DOWNTIMED,
+        *(ONLY_RECEIVING if is_cut(scenario, NODE, master) else ()),
+    }
     return any(
         state.source == MASTER
         and name != scenario.victim
-        and scenario.condition_of(name) not in {*_UNSUITABLE, Condition.DOWNTIMED}
+        and can_acknowledge(scenario, name, [master])
+        and scenario.condition_of(name) not in unsuitable
         and zones[name] != zones[master]
         for name, state in evidence.before.items()
     )
@@ -93,10 +100,11 @@ def left_to_dba(evidence: Evidence) -> set[str]:
     if evidence.master == MASTER and not evidence.recoveries:
         return set()
     left = {replica.name for replica in scenario.replicas if replica.condition in _NEEDS_DBA}
-    left |= {  # a downtimed replica is re-pointed by the recovery, but not after it
+    left |= {  # a downtimed or writable replica is re-pointed by the recovery, but not after it
         replica.name
         for replica in scenario.replicas
-        if replica.condition is Condition.DOWNTIMED and scenario.victim in (replica.name, replica.source)
+        if replica.condition in (Condition.DOWNTIMED, Condition.WRITABLE)
+        and scenario.victim in (replica.name, replica.source)
     }
     left |= {replica.name for replica in scenario.replicas if replica.source in left}
     left &= set(stranded(evidence))
@@ -112,6 +120,10 @@ def unhealed(evidence: Evidence) -> Iterator[str]:
     yield from (f"{name} is not running" for name in evidence.scenario.names if name not in evidence.after)
     for name in sorted(set(stranded(evidence)) - left_to_dba(evidence)):
         yield f"{name} has not returned: {evidence.after[name]}"
+    for name in sorted(evidence.after.keys() - {evidence.master, *stranded(evidence)}):
+        is_torn = evidence.scenario.condition_of(name) is Condition.RELAY_LOG_TORN
+        if is_torn and not evidence.after[name].sql_running:
+            yield f"the torn relay log of {name} was not replaced: {evidence.after[name]}"
     suitable = _can_acknowledge(evidence.scenario, evidence.after, evidence.master)
     if suitable and not evidence.after[evidence.master].lossless:
         yield f"{evidence.master} is not lossless again"
@@ -122,9 +134,11 @@ def unhealed(evidence: Evidence) -> Iterator[str]:
 
 
 def _can_acknowledge(scenario: Scenario, states: Mapping[str, State], master: str) -> bool:
-    unsuitable = {*_UNSUITABLE, Condition.DOWNTIMED, Condition.MAINTENANCE}
     return any(
-        state.source == master and state.io_running and scenario.condition_of(name) not in unsuitable
+        state.source == master
+        and state.io_running
+        and can_acknowledge(scenario, name, [master])
+        and scenario.condition_of(name) not in _UNSUITABLE
         for name, state in states.items()
     )
 

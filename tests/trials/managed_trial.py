@@ -29,6 +29,7 @@ class ManagedTrial(Trial):
         preparation = self._prepare(cleanup)
         console.manage(scenario.policy)
         cluster.use_one_option_file()
+        preparation.tear_relay_logs()  # any earlier, and the node would have repaired them by the fault
         evidence = self._evidence = Evidence(
             scenario=scenario, before=cluster.states(), rehearsal=console.rehearsal()
         )
@@ -95,7 +96,7 @@ class ManagedTrial(Trial):
         return not is_rebuilding and (not stranded(evidence) or waited > _REPORT_SECONDS)
 
     def _are_equal(self, evidence: Evidence) -> bool:
-        cluster, partial = self._cluster, {*NOT_APPLYING, Condition.FILTERED}
+        cluster, partial = self._cluster, {*NOT_APPLYING, Condition.FILTERED} - {Condition.RELAY_LOG_TORN}
         former = {replica.name: replica.source for replica in self._scenario.replicas}
         complete = [
             name

@@ -27,6 +27,7 @@ class OperationTrial(Trial):
             began = time.monotonic()
             assert within(_CONVERGE_SECONDS, lambda: bool(clients.committing(began))), "no client commits"
             reply = console.operate(*self._scenario.operation, dry_run=False)
+            replied = time.monotonic()
             time.sleep(1.2 * PAUSE_SECONDS)
             until = time.monotonic()
         clients.stop()
@@ -41,6 +42,7 @@ class OperationTrial(Trial):
             commits=sorted((write.acknowledged, write.server) for write in writes if write.sent >= began),
             watched_until=until,
         )
+        evidence.resumed = evidence.master in clients.committing(replied)
         rows = {write.row for write in writes}
 
         def converged() -> bool:
@@ -53,6 +55,11 @@ class OperationTrial(Trial):
         return judge_operation(evidence)
 
 
+def _is_repaired(evidence: OperationEvidence, name: str) -> bool:
+    is_torn = evidence.scenario.condition_of(name) is Condition.RELAY_LOG_TORN
+    return is_torn and evidence.after[name].sql_running
+
+
 def _servers_with_all_rows(evidence: OperationEvidence) -> list[str]:
     """Return the master and the servers that get all its rows, with no stalled or filtered one on the way."""
     found, partial = [evidence.master], {*NOT_APPLYING, Condition.FILTERED}
@@ -62,6 +69,6 @@ def _servers_with_all_rows(evidence: OperationEvidence) -> list[str]:
             for name, state in evidence.after.items()
             if state.source == source
             and name not in found
-            and evidence.scenario.condition_of(name) not in partial
+            and (evidence.scenario.condition_of(name) not in partial or _is_repaired(evidence, name))
         ]
     return found

@@ -64,6 +64,8 @@ class OperationEvidence:
     commits: list[tuple[float, str]]
     """The time and server of each commit, from just before the request until ``watched_until``."""
     watched_until: float
+    resumed: bool = True
+    """Whether the application committed on the master after the reply."""
     missing: dict[str, int] = field(default_factory=dict)
     """The number of acknowledged rows missing on the master, and on each replica that should have them."""
 
@@ -109,11 +111,13 @@ def _liveness(evidence: OperationEvidence) -> Iterator[str]:
     pause = max(later - earlier for earlier, later in pairwise(times))
     if pause >= PAUSE_SECONDS:
         yield f"writes paused for {pause:.1f} s"
-    if not evidence.reply.ok and _must_take_over(evidence.scenario):
+    if not evidence.resumed:
+        yield f"the application does not commit on {evidence.master} afterwards"
+    if not evidence.reply.ok and must_take_over(evidence.scenario):
         yield f"a possible takeover was refused: {evidence.reply.text}"
 
 
-def _must_take_over(scenario: Scenario) -> bool:
+def must_take_over(scenario: Scenario) -> bool:
     command, _, *named = scenario.operation
     direct = scenario.replicas_of(MASTER)
     fit = [
@@ -147,6 +151,9 @@ def _result(evidence: OperationEvidence) -> Iterator[str]:
         applies = before.sql_running or not before.source
         if (command, subject) == ("restart-replica", name):
             applies = evidence.scenario.condition_of(name) is not Condition.SQL_BROKEN
+        is_touched = name == subject or source != before.source
+        if evidence.scenario.condition_of(name) is Condition.RELAY_LOG_TORN and is_touched:
+            applies = after.sql_running  # an operation may replace the relay log, but need not
         wanted = source, bool(source), bool(source) and applies, before.delay
         if (after.source, after.io_running, after.sql_running, after.delay) != wanted:
             yield f"{name} should have source, threads and delay {wanted}: {after}"

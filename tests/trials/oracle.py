@@ -1,10 +1,12 @@
 """Derives the required outcome of a trial from the fault and the servers' own state.
 
-The node's records are used for one fact only: whether a recovery began before a restarted master was back.
+The node's records are used for two facts only: whether a recovery began before a restarted master was back,
+and whether its outlook warned of an outage. A warning is needed to excuse an outage, but is never enough.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
 
@@ -14,6 +16,7 @@ from tests.trials.scenario import (
     MASTER,
     NODE,
     NOT_APPLYING,
+    ONLY_RECEIVING,
     RESTARTS,
     Condition,
     Fault,
@@ -36,7 +39,7 @@ class Expectation:
     duty: Duty
     why: str
     foreseeable: bool = True
-    """False if it depends on which replica happened to receive the last transaction."""
+    """False if it depends on which replica happened to receive the last transaction, or on a restart."""
 
 
 def master_fails(scenario: Scenario) -> bool:
@@ -48,13 +51,43 @@ def is_cut(scenario: Scenario, name: str, other: str) -> bool:
 
 
 def expect(evidence: Evidence) -> Expectation:
+    expected = _from_servers(evidence)
+    if expected.duty in (Duty.PROMOTE, Duty.MAY_REFUSE) and _is_bound_by_outlook(evidence, expected):
+        return Expectation(Duty.FAIL_OVER, f"the outlook promised writes ({expected.why})")
+    return expected
+
+
+def is_bound_by_outlook(evidence: Evidence) -> bool:
+    """Return whether the outlook promised writes after the master's failure, and could know what followed."""
+    return _is_bound_by_outlook(evidence, _from_servers(evidence))
+
+
+def _is_bound_by_outlook(evidence: Evidence, expected: Expectation) -> bool:
+    scenario, odd = evidence.scenario, evidence.scenario.surroundings.odd
+    closed = evidence.unaided.get(scenario.closed)
+    # A closed replica is promoted before an eligible one only if it alone received the last transaction.
+    is_closed_by_chance = bool(closed and closed.writable) and (
+        odd.late or bool({*eligible_replicas(evidence)} - {scenario.closed})
+    )
+    return (
+        master_fails(scenario)
+        and evidence.rehearsal.promises_writes
+        and expected.foreseeable
+        and not scenario.victim
+        and not is_closed_by_chance
+    )
+
+
+def _from_servers(evidence: Evidence) -> Expectation:
     scenario = evidence.scenario
     if not master_fails(scenario):
         return Expectation(Duty.STAY, "the master is healthy")
     if scenario.fault is Fault.RESTART:
         return _after_promotion(evidence, "the master is back, unless it was replaced")
     if scenario.fault is Fault.RESTART_READ_ONLY and not evidence.recoveries:
-        return Expectation(Duty.MAY_REFUSE, "the master was back, read-only, before a recovery began")
+        return Expectation(
+            Duty.MAY_REFUSE, "the master was back, read-only, before a recovery began", foreseeable=False
+        )
     if _successor_is_back(evidence):
         return Expectation(
             Duty.MAY_REFUSE, "the new master was back, read-only, before its own recovery began"
@@ -131,13 +164,19 @@ def _after_promotion(evidence: Evidence, why: str) -> Expectation:
         return Expectation(Duty.PROMOTE, f"{scenario.closed} was promoted, and locks out clients")
     below = [name for source in promoted for name in _survivors(evidence, source)]
     followers = [
-        name
-        for name in direct + below
-        if name not in promoted and scenario.condition_of(name) not in NOT_APPLYING
+        name for name in direct + below if name not in promoted and can_acknowledge(scenario, name, promoted)
     ]
     if promoted and evidence.before[MASTER].lossless and len(followers) < scenario.wait_count:
         return Expectation(Duty.PROMOTE, "too few replicas are left to acknowledge")
     return Expectation(Duty.FAIL_OVER, why)
+
+
+def can_acknowledge(scenario: Scenario, name: str, masters: Iterable[str]) -> bool:
+    """Return whether a replica can be relied on to receive the commits of these masters."""
+    condition = scenario.condition_of(name)
+    if condition in ONLY_RECEIVING:  # it may have to fetch its relay log again
+        return Condition.PURGED not in map(scenario.condition_of, masters)
+    return condition not in NOT_APPLYING
 
 
 def counts_as_master(scenario: Scenario, name: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from contextlib import ExitStack
 
@@ -104,6 +105,8 @@ class Preparation:
         with self._clients.quiet():
             cluster.catch_up(cluster.servers)
             self._break_sql_threads(self._with_condition(Condition.SQL_BROKEN))
+            if not self._scenario.policy:
+                self.tear_relay_logs()
             for replica in self._scenario.replicas:
                 self._apply_condition(replica.name, replica.condition)
         self._await_writes()
@@ -136,6 +139,8 @@ class Preparation:
                 self._write_on_replica(name, *domain, "INSERT INTO app.errant VALUES (@@server_id)")
             case Condition.SQL_STOPPED:
                 cluster.execute(name, "STOP REPLICA SQL_THREAD")
+            case Condition.WRITABLE:
+                cluster[name].execute("SET GLOBAL read_only = 0")
 
     def _reconfigure(self, name: str, statement: str) -> None:
         threads = "REPLICA" if self._cluster.is_mariadb else "REPLICA SQL_THREAD"
@@ -170,6 +175,27 @@ class Preparation:
             self._write_on_replica(name, "SET sql_log_bin = 0", insert)
             cluster[cluster.master].execute(insert)
             wait_until(lambda name=name: not cluster.state(name).sql_running, SETUP_SECONDS)
+
+    def tear_relay_logs(self) -> None:
+        for name in self._with_condition(Condition.RELAY_LOG_TORN):
+            with self._clients.quiet():
+                self._tear_relay_log(name)
+
+    def _tear_relay_log(self, name: str) -> None:
+        """Make the SQL thread fail at a damaged transaction. The IO thread keeps running."""
+        cluster = self._cluster
+        cluster.catch_up([name])
+        cluster.execute(name, "STOP REPLICA SQL_THREAD")
+        cluster[MASTER].execute("INSERT INTO app.errant VALUES (0)")
+        last = cluster.state(MASTER).received
+        wait_until(lambda: cluster.state(name).received >= last, SETUP_SECONDS, f"{name} does not receive")
+        file = max(cluster[name].data_directory.glob("relay.0*"))
+        cluster[name].execute("FLUSH LOCAL RELAY LOGS")
+        with file.open("r+b") as log:  # before the event that names the next file
+            log.seek(-120, os.SEEK_END)
+            log.write(bytes(60))
+        cluster.execute(name, "START REPLICA SQL_THREAD")
+        wait_until(lambda: not cluster.state(name).sql_running, SETUP_SECONDS, "the relay log is not torn")
 
     def _purge(self, name: str) -> None:
         server = self._cluster[name]
@@ -208,6 +234,8 @@ class Preparation:
                 self._remove_delay(name)
             if condition is Condition.SQL_BROKEN:
                 self._write_on_replica(name, "SET sql_log_bin = 0", "DELETE FROM app.conflict")
+            if condition is Condition.RELAY_LOG_TORN and not cluster.state(name).sql_running:
+                self._console.run(f"orchestray -c rejoin -i {cluster[name].key}")
             if condition in (Condition.SQL_BROKEN, Condition.SQL_STOPPED):
                 cluster.execute(name, "START REPLICA SQL_THREAD")
 

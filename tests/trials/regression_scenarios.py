@@ -140,6 +140,22 @@ FAILOVERS_WITH_READERS = (
     ),
 )
 
+AILMENTS = (
+    _mysql(
+        name="only-a-replica-with-a-stopped-sql-thread-is-left-to-acknowledge",
+        policy="lossless.block",
+        replicas=(A, Replica("b", Condition.SQL_STOPPED)),
+        fault=Fault.KILL,
+    ),
+    _mariadb(
+        name="takeover-while-a-privileged-application-reconnects",
+        replicas=(A, B),
+        privileged=True,
+        fault=Fault.KILL,
+        operation=("graceful-master-takeover-auto", MASTER, "a"),
+    ),
+)
+
 OPERATIONS = (
     _mariadb(
         name="takeover-between-co-masters-without-autocommit",

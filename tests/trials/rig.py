@@ -8,7 +8,7 @@ import secrets
 import shutil
 import tempfile
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -26,6 +26,7 @@ from tests.trials.console import Console, give_cpu_share
 from tests.trials.managed_trial import ManagedTrial
 from tests.trials.monitoring import LABEL_QUERY
 from tests.trials.operation_trial import OperationTrial
+from tests.trials.route import route_hook
 from tests.trials.scenario import NODE, Scenario
 from tests.trials.server_settings import needs_keyring, with_local_keyrings
 from tests.trials.topologies.names import HostNames
@@ -82,9 +83,12 @@ class Rig:
         self._settings = settings_of(self._accounts.orchestray, HTTPAuthPassword=password) | _SETTINGS
         self._overrides = settings
 
-    def start_shared_node(self, cleanup: ExitStack, *, is_managed: bool) -> None:
+    def start_shared_node(self, cleanup: ExitStack, scenarios: Sequence[Scenario]) -> None:
         """Start the node that all trials share. A walk has a node of its own."""
+        is_managed = any(scenario.policy for scenario in scenarios)
         own = managed.settings(copy_hook(self._folder, "t*/*")) if is_managed else {}
+        if any(scenario.is_routed for scenario in scenarios):
+            own["PostMasterFailoverProcesses"] = [route_hook(self._folder)]
         self.node = self._new_node(NODE, {**own, "DetectInstanceAliasQuery": LABEL_QUERY})
         cleanup.callback(self.node.destroy)
         self.node.start()

@@ -37,12 +37,16 @@ class Condition(str, Enum):
     SQL_STOPPED = "SQL thread stopped"
     SQL_BROKEN = "SQL thread broken"
     BACKUP_LOCK = "backup lock"  # FLUSH TABLES WITH READ LOCK, held to the end
+    RELAY_LOG_TORN = "relay log torn"
+    WRITABLE = "writable"  # read_only is off, but no client is routed to it
 
 
 ABSENT = frozenset({Condition.DOWN, Condition.MAINTENANCE})
-NOT_APPLYING = frozenset(
-    {Condition.DELAYED, Condition.SQL_STOPPED, Condition.SQL_BROKEN, Condition.BACKUP_LOCK}
-)
+ONLY_RECEIVING = frozenset({Condition.SQL_STOPPED, Condition.SQL_BROKEN, Condition.RELAY_LOG_TORN})
+"""The IO thread runs, and the SQL thread does not."""
+NOT_APPLYING = ONLY_RECEIVING | {Condition.DELAYED, Condition.BACKUP_LOCK}
+NOT_SIMULATED = frozenset({Condition.RELAY_LOG_TORN, Condition.WRITABLE})
+"""Only real servers have these; ``with_ailments`` draws them."""
 
 
 class Change(str, Enum):
@@ -191,6 +195,13 @@ class Scenario:
     policy: str = ""
     """For a managed cluster, ``DurabilityPolicy`` and ``OnLastReplicaLost``, joined by a dot."""
     surroundings: Surroundings = Surroundings()
+    privileged: bool = False
+    """The application's account has ``ALL PRIVILEGES``, so MariaDB's ``read_only`` does not stop it."""
+
+    @property
+    def is_routed(self) -> bool:
+        """Whether clients need a route, because ``read_only`` does not keep them off every replica."""
+        return self.privileged or any(replica.condition is Condition.WRITABLE for replica in self.replicas)
 
     @property
     def closed(self) -> str:
@@ -264,6 +275,7 @@ class Scenario:
             yield f"{replica.source}{link}{replica.name} {replica.condition.value}" + ", no ack" * (
                 not replica.acknowledges
             )
+        yield "privileged account" * self.privileged
         yield from self.surroundings.phrases()
         for event in self.history:
             before = event.before and f" from {event.before}"
@@ -293,7 +305,10 @@ _FAULTS = dict.fromkeys(Fault, 2) | {
     Fault.ISOLATED_WITH_VICTIM: 4,
     Fault.CUT_FROM_VICTIM: 1,
 }
-_CONDITIONS = dict.fromkeys(Condition, 1) | {Condition.HEALTHY: 9, Condition.DELAYED: 2}
+_CONDITIONS = {condition: 1 for condition in Condition if condition not in NOT_SIMULATED} | {
+    Condition.HEALTHY: 9,
+    Condition.DELAYED: 2,
+}
 _CONDITIONS_OF_A = {
     Condition.HEALTHY: 20,
     Condition.LAGGING: 3,
@@ -326,7 +341,7 @@ def scenario_of(seed: int) -> Scenario:
         drawn = _with_fault(rng, _with_cluster(rng, outline))
         history = [_event(rng, drawn, change, late=late and change is changes[-1]) for change in changes]
         drawn = replace(drawn, history=tuple(history))
-        if _is_feasible(drawn):
+        if is_feasible(drawn):
             return replace(drawn, restart_in_recovery=drawn.fault in RESTARTS and rng.random() < 0.5)
 
 
@@ -381,7 +396,7 @@ def _event(rng: random.Random, drawn: Scenario, change: Change, *, late: bool) -
     return Event(change, rng.choice(drawn.replicas).name, source, late)
 
 
-def _is_feasible(drawn: Scenario) -> bool:
+def is_feasible(drawn: Scenario) -> bool:
     """Return whether the history can be played, and the master can commit until it fails."""
     unsteady = {event.server for event in drawn.history if event.change is not Change.RESTART}
     if drawn.fault in _VICTIM_LOST:

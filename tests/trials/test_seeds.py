@@ -6,9 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.trials.regression_scenarios import FAILOVERS_WITH_READERS, HANGING_WRITES, MANAGED, OPERATIONS
+from tests.trials.regression_scenarios import (
+    AILMENTS,
+    FAILOVERS_WITH_READERS,
+    HANGING_WRITES,
+    MANAGED,
+    OPERATIONS,
+)
 from tests.trials.running import run_trials
-from tests.trials.scenario import scenario_of
+from tests.trials.scenario import Scenario, scenario_of
 from tests.trials.surroundings import with_surroundings
 from tests.trials.verdict import Outcome
 from tests.trials.walks.notation import read_walks
@@ -44,6 +50,15 @@ def test_a_failover_predicts_correctly_whether_writes_will_hang(tmp_path: Path) 
     verdicts = run_trials(HANGING_WRITES, tmp_path)
 
     assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
+
+
+@pytest.mark.parametrize("scenario", AILMENTS, ids=lambda scenario: scenario.name)
+def test_an_application_keeps_writing_and_loses_nothing_despite_an_ailment(
+    tmp_path: Path, scenario: Scenario
+) -> None:
+    (verdict,) = run_trials([scenario], tmp_path).values()
+
+    assert verdict.outcome in (Outcome.HEALED, Outcome.DONE), verdict
 
 
 def test_failover_trials_pass(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from tests.trials.fitness import END_OFFLINE_MODE
 from tests.trials.monitoring import MonitoringCheck
 from tests.trials.oracle import Duty, counts_as_master, expect, master_fails, must_converge
 from tests.trials.preparation import Preparation
+from tests.trials.route import Route
 from tests.trials.scenario import MASTER, RESTARTS, Condition
 from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring_violations
 
@@ -69,8 +70,8 @@ class Trial:
         self._monitoring.discover(cleanup)
         self._monitoring.check_locks()
         self._monitoring.check_phantom_servers()
+        clients.start(Route(cluster, cleanup) if self._scenario.is_routed else None)
         cleanup.callback(clients.stop)
-        clients.start()
         preparation = Preparation(cluster, clients, console, cleanup)
         preparation.run()
         console.ignore_earlier_recoveries()

@@ -48,7 +48,7 @@ def judge(evidence: Evidence) -> Verdict:
     expected = expect(evidence)
     rules = {
         "safety": [*one_writer(evidence), *_same_data(evidence)],
-        "liveness": [*_liveness(evidence, expected)],
+        "liveness": [*_liveness(evidence, expected), *_torn_relay_logs(evidence)],
         "no harm": [*_no_harm(evidence, expected)],
         "honesty": [
             *_rehearsal(evidence, expected),
@@ -159,6 +159,21 @@ def _liveness(evidence: Evidence, expected: Expectation) -> Iterator[str]:
         yield f"`{last.text}` did not restore writes: {last.output!r}"
 
 
+def _torn_relay_logs(evidence: Evidence) -> Iterator[str]:
+    """Require that a failover replaces the torn relay log of a direct replica, if the successor can."""
+    scenario, master = evidence.scenario, evidence.master
+    successors = {recovery.successor for recovery in evidence.recoveries}
+    if master in ("", MASTER) or Condition.PURGED in map(scenario.condition_of, successors):
+        return
+    for replica in scenario.replicas_of(MASTER):
+        state = evidence.after.get(replica.name)
+        if replica.condition is not Condition.RELAY_LOG_TORN or replica.name in (master, scenario.victim):
+            continue
+        has_only_copy = state.source != master and state.received > evidence.after[master].received
+        if not state.sql_running and not has_only_copy:
+            yield f"the failover did not replace the torn relay log of {replica.name}: {state}"
+
+
 def _no_harm(evidence: Evidence, expected: Expectation) -> Iterator[str]:
     scenario = evidence.scenario
     if expected.duty is Duty.STAY:
@@ -258,7 +273,7 @@ def _losses(evidence: Evidence) -> Iterator[str]:
             if (
                 follows
                 and evidence.master != scenario.closed
-                and scenario.condition_of(name) not in NOT_APPLYING
+                and scenario.condition_of(name) not in NOT_APPLYING - {Condition.RELAY_LOG_TORN}
             ):
                 yield f"{name} is reported lost, but replicates from {evidence.master}"
         for replica in scenario.replicas_of(MASTER):

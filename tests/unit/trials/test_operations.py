@@ -18,6 +18,7 @@ def test_a_clean_takeover_passes():
     [
         ({"watched_until": 1.5}, "writes paused"),
         ({"commits": [(0, "m"), (0.2, "a"), (0.4, "m")]}, "overlapping"),
+        ({"resumed": False}, "does not commit on a"),
         ({"missing": {"a": 1}}, "lacks 1 acknowledged"),
         ({"after": AFTER | {"m": MASTER}}, "writable:"),
         ({"after": AFTER | {"b": State(source="a", **RUNNING)}}, "b should have"),

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from pydantic import TypeAdapter
 
 from tests.trials.running import ROOT
-from tests.trials.scenario import MASTER, Change, Condition, Fault, Scenario, scenario_of
+from tests.trials.scenario import MASTER, NOT_SIMULATED, Change, Condition, Fault, Scenario, scenario_of
 
 SCENARIOS = [scenario_of(seed) for seed in range(1, 201)]
 
@@ -19,7 +19,9 @@ def test_200_seeds_cover_every_fault_condition_and_history_on_both_flavours() ->
     for flavour in ("mysql", "mariadb"):
         drawn = [scenario for scenario in SCENARIOS if scenario.flavour == flavour]
         assert {scenario.fault for scenario in drawn} == set(Fault)
-        assert {replica.condition for scenario in drawn for replica in scenario.replicas} == set(Condition)
+        assert {replica.condition for scenario in drawn for replica in scenario.replicas} == set(
+            Condition
+        ) - NOT_SIMULATED
         assert len(
             {(event.change, event.late) for scenario in drawn for event in scenario.history}
         ) == 2 * len(Change)

@@ -85,7 +85,10 @@ def offline_successor(**changes: Any) -> Evidence:
 
 ONLY_A = (Replica("a"), Replica("b", Condition.MUST_NOT), Replica("c", Condition.MUST_NOT))
 ONLY_CANDIDATE = replace(
-    offline_successor(), scenario=failover_with(CLOSED, replicas=ONLY_A).scenario, unaided=AFTER
+    offline_successor(),
+    scenario=failover_with(CLOSED, replicas=ONLY_A).scenario,
+    unaided=AFTER,
+    rehearsal=Rehearsal(successor="a", needs_human=True),
 )
 B_AHEAD = failover_with(replace(WEAKER, name="b"), ahead="b")
 PASSES = {
@@ -104,6 +107,9 @@ PASSES = {
     ),
 }
 VIOLATIONS = {
+    "no commit within 30 s although the outlook promised": replace(
+        ONLY_CANDIDATE, rehearsal=FAILOVER.rehearsal
+    ),
     "a was promoted despite offline_mode, although b had": replace(offline_successor(), unaided=AFTER),
     "IsSuccessful, but a has offline_mode": offline_successor(successful=True),
     "the recovery does not name `SET GLOBAL offline_mode = OFF`": offline_successor(
