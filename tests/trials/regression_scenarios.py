@@ -140,7 +140,7 @@ FAILOVERS_WITH_READERS = (
     ),
 )
 
-AILMENTS = (
+WITH_AILMENTS = (
     _mysql(
         name="only-a-replica-with-a-stopped-sql-thread-is-left-to-acknowledge",
         policy="lossless.block",

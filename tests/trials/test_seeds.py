@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.trials.regression_scenarios import (
-    AILMENTS,
     FAILOVERS_WITH_READERS,
     HANGING_WRITES,
     MANAGED,
     OPERATIONS,
+    WITH_AILMENTS,
 )
 from tests.trials.running import run_trials
 from tests.trials.scenario import Scenario, scenario_of
@@ -52,7 +52,7 @@ def test_a_failover_predicts_correctly_whether_writes_will_hang(tmp_path: Path) 
     assert {name: verdict for name, verdict in verdicts.items() if not verdict.passed} == {}
 
 
-@pytest.mark.parametrize("scenario", AILMENTS, ids=lambda scenario: scenario.name)
+@pytest.mark.parametrize("scenario", WITH_AILMENTS, ids=lambda scenario: scenario.name)
 def test_an_application_keeps_writing_and_loses_nothing_despite_an_ailment(
     tmp_path: Path, scenario: Scenario
 ) -> None:
