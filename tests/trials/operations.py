@@ -197,7 +197,8 @@ def _fitness(evidence: OperationEvidence) -> Iterator[str]:
 def _dry_run(evidence: OperationEvidence) -> Iterator[str]:
     dry_run, reply = evidence.dry_run, evidence.reply
     yield from _differences(evidence.before, evidence.after_dry_run, "the dry run")
-    if dry_run.ok != reply.ok or dry_run.successor != reply.successor:
+    is_mistaken = dry_run.ok != reply.ok or dry_run.successor != reply.successor
+    if is_mistaken and not _warned_of_failed_thread(evidence):
         yield f"it said {dry_run}, but the operation said {reply}"
     notes = dry_run.text.partition(" steps, none ")[2]  # what comes before repeats the request
     for name in evidence.scenario.names:
@@ -207,6 +208,14 @@ def _dry_run(evidence: OperationEvidence) -> Iterator[str]:
         is_moved = before.source not in ("", evidence.after[name].source)
         if is_moved and not before.sql_running and f"SQL thread of <{name}>" not in dry_run.text:
             yield f"it did not list the stopped SQL thread of {name}"
+
+
+def _warned_of_failed_thread(evidence: OperationEvidence) -> bool:
+    """Return whether the dry run named a failed thread. It cannot know whether the cause has been fixed."""
+    command, subject, *_ = evidence.scenario.operation
+    has_failed = evidence.scenario.condition_of(subject) in (Condition.SQL_BROKEN, Condition.RELAY_LOG_TORN)
+    is_named = evidence.dry_run.ok and f"SQL thread of <{subject}>" in evidence.dry_run.text
+    return command == "restart-replica" and has_failed and is_named
 
 
 def _differences(before: dict[str, State], after: dict[str, State], cause: str) -> Iterator[str]:

@@ -6,6 +6,7 @@ import pytest
 
 from tests.trials.evidence import State
 from tests.trials.operations import Reply, judge_operation
+from tests.trials.scenario import Condition, Replica
 from tests.unit.trials.takeover_evidence import AFTER, BEFORE, CLEAN, MASTER, REFUSAL, RUNNING
 
 
@@ -32,3 +33,20 @@ def test_a_clean_takeover_passes():
 )
 def test_each_violation_in_a_takeover_is_reported(changes, text):
     assert any(text in violation.text for violation in judge_operation(replace(CLEAN, **changes)).violations)
+
+
+@pytest.mark.parametrize(
+    ("condition", "note", "passes"),
+    [
+        (Condition.SQL_BROKEN, "the SQL thread of <b> has failed", True),
+        (Condition.SQL_BROKEN, "", False),
+        (Condition.SQL_STOPPED, "the SQL thread of <b> is stopped", False),
+    ],
+)
+def test_the_dry_run_of_a_restart_that_fails_must_name_the_failed_thread(condition, note, passes):
+    replicas = (Replica("a"), Replica("b", condition))
+    restart = replace(CLEAN.scenario, replicas=replicas, operation=("restart-replica", "b"))
+    evidence = replace(
+        CLEAN, scenario=restart, dry_run=Reply(True, note), reply=REFUSAL, after=BEFORE, commits=[(0, "m")]
+    )
+    assert judge_operation(evidence).passed == passes
