@@ -10,7 +10,8 @@ from tests.support.waiting import wait_until
 from tests.trials.clients import Clients
 from tests.trials.cluster import SETUP_SECONDS, TABLES, Cluster
 from tests.trials.console import Console
-from tests.trials.scenario import ABSENT, MASTER, Change, Condition, Event
+from tests.trials.oracle import master_fails
+from tests.trials.scenario import ABSENT, MASTER, NODE, Change, Condition, Event
 
 _ABSENT_SECONDS = 10  # AbsentReplicaSeconds, and time for the node to notice
 _DELAY_SECONDS = 3600
@@ -235,9 +236,15 @@ class Preparation:
             if condition is Condition.SQL_BROKEN:
                 self._write_on_replica(name, "SET sql_log_bin = 0", "DELETE FROM app.conflict")
             if condition is Condition.RELAY_LOG_TORN and not cluster.state(name).sql_running:
-                self._console.run(f"orchestray -c rejoin -i {cluster[name].key}")
+                self._refetch_relay_log(name)
             if condition in (Condition.SQL_BROKEN, Condition.SQL_STOPPED):
                 cluster.execute(name, "START REPLICA SQL_THREAD")
+
+    def _refetch_relay_log(self, name: str) -> None:
+        if not master_fails(self._scenario):  # the node has to verify that the master has all of it
+            self._cluster.heal(pair for pair in self._scenario.cuts() if NODE in pair)
+            self._console.refresh([MASTER])
+        self._console.run(f"orchestray -c rejoin -i {self._cluster[name].key}")
 
 
 def bulk_insert(*, payload_bytes: int) -> str:
