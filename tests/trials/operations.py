@@ -64,6 +64,8 @@ class OperationEvidence:
     commits: list[tuple[float, str]]
     """The time and server of each commit, from just before the request until ``watched_until``."""
     watched_until: float
+    resumed: bool = True
+    """Whether the application committed on the master after the reply."""
     missing: dict[str, int] = field(default_factory=dict)
     """The number of acknowledged rows missing on the master, and on each replica that should have them."""
 
@@ -109,11 +111,13 @@ def _liveness(evidence: OperationEvidence) -> Iterator[str]:
     pause = max(later - earlier for earlier, later in pairwise(times))
     if pause >= PAUSE_SECONDS:
         yield f"writes paused for {pause:.1f} s"
-    if not evidence.reply.ok and _must_take_over(evidence.scenario):
+    if not evidence.resumed:
+        yield f"the application does not commit on {evidence.master} afterwards"
+    if not evidence.reply.ok and must_take_over(evidence.scenario):
         yield f"a possible takeover was refused: {evidence.reply.text}"
 
 
-def _must_take_over(scenario: Scenario) -> bool:
+def must_take_over(scenario: Scenario) -> bool:
     command, _, *named = scenario.operation
     direct = scenario.replicas_of(MASTER)
     fit = [
@@ -147,6 +151,9 @@ def _result(evidence: OperationEvidence) -> Iterator[str]:
         applies = before.sql_running or not before.source
         if (command, subject) == ("restart-replica", name):
             applies = evidence.scenario.condition_of(name) is not Condition.SQL_BROKEN
+        is_touched = name == subject or source != before.source
+        if evidence.scenario.condition_of(name) is Condition.RELAY_LOG_TORN and is_touched:
+            applies = after.sql_running  # an operation may replace the relay log, but need not
         wanted = source, bool(source), bool(source) and applies, before.delay
         if (after.source, after.io_running, after.sql_running, after.delay) != wanted:
             yield f"{name} should have source, threads and delay {wanted}: {after}"
@@ -190,7 +197,8 @@ def _fitness(evidence: OperationEvidence) -> Iterator[str]:
 def _dry_run(evidence: OperationEvidence) -> Iterator[str]:
     dry_run, reply = evidence.dry_run, evidence.reply
     yield from _differences(evidence.before, evidence.after_dry_run, "the dry run")
-    if dry_run.ok != reply.ok or dry_run.successor != reply.successor:
+    is_mistaken = dry_run.ok != reply.ok or dry_run.successor != reply.successor
+    if is_mistaken and not _warned_of_failed_thread(evidence):
         yield f"it said {dry_run}, but the operation said {reply}"
     notes = dry_run.text.partition(" steps, none ")[2]  # what comes before repeats the request
     for name in evidence.scenario.names:
@@ -200,6 +208,14 @@ def _dry_run(evidence: OperationEvidence) -> Iterator[str]:
         is_moved = before.source not in ("", evidence.after[name].source)
         if is_moved and not before.sql_running and f"SQL thread of <{name}>" not in dry_run.text:
             yield f"it did not list the stopped SQL thread of {name}"
+
+
+def _warned_of_failed_thread(evidence: OperationEvidence) -> bool:
+    """Return whether the dry run named a failed thread. It cannot know whether the cause has been fixed."""
+    command, subject, *_ = evidence.scenario.operation
+    has_failed = evidence.scenario.condition_of(subject) in (Condition.SQL_BROKEN, Condition.RELAY_LOG_TORN)
+    is_named = evidence.dry_run.ok and f"SQL thread of <{subject}>" in evidence.dry_run.text
+    return command == "restart-replica" and has_failed and is_named
 
 
 def _differences(before: dict[str, State], after: dict[str, State], cause: str) -> Iterator[str]:
