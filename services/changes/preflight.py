@@ -22,6 +22,7 @@ from services.changes.steps.takeover_checks import predict_takeover
 from services.model.abilities import Ability
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.rejoin_state import has_unreadable_relay_log
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.mysql.privileges import SHOW_GRANTS, is_granted, missing_privileges
@@ -159,6 +160,16 @@ def _needs_applier(step: Step, server: Instance) -> bool:
     return step.kind in _NEED_APPLIER or (step.kind is StepKind.MOVE and server.is_mariadb)
 
 
+def _failed_applier_notes(server: Instance) -> list[str]:
+    """Warn that a start may fail. Only running the thread shows whether the cause has been fixed."""
+    if not server.last_sql_errno or server.applier_state is not ThreadState.STOPPED:
+        return []
+    fix = "its cause is fixed"
+    if has_unreadable_relay_log(server):
+        fix = f"`orchestray -c rejoin -i {server.key}` has replaced the relay log"
+    return [f"the SQL thread of {server.key} stops again with error {server.last_sql_errno}, unless {fix}"]
+
+
 class _Checks:
     def __init__(self, env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> None:
         self._env, self._servers, self._dry_run = env, {server.key: server for server in cluster}, dry_run
@@ -178,6 +189,8 @@ class _Checks:
                 await predict_takeover(step, self._env)
             elif step.kind is StepKind.SWITCH:
                 await self._check_commit_lock(step)
+            elif step.kind is StepKind.START_REPLICATION and self._dry_run:
+                self.notes += _failed_applier_notes(self._servers[step.instance])
             elif step.kind is StepKind.SET_GROUP_PRIMARY:
                 await check_not_locked(step, self._env)
             elif step.kind is StepKind.DETACH_EXTERNAL:

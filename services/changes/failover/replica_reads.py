@@ -112,9 +112,9 @@ async def describe_blocked_replicas(env: Environment, keys: Iterable[InstanceKey
         return ""
 
     texts = [text for text in await asyncio.gather(*map(describe, sorted(keys))) if text]
-    return f"{'; '.join(texts)}: the failover is retried once that session has ended or is killed" * bool(
-        texts
-    )
+    if not texts:
+        return ""
+    return f"{'; '.join(texts)}: the failover is retried once that session has ended or is killed"
 
 
 async def _read(env: Environment, replica: Instance) -> Instance:

@@ -98,6 +98,9 @@ class Steps:
     async def prepare(self, _instances: Iterable[Instance]) -> None:
         """Do nothing, because each step opens its own session."""
 
+    def get_if_ready(self, _key: InstanceKey) -> None:
+        """Return no session, because these servers have no process list to inspect."""
+
     def has_reached(self, key: InstanceKey) -> bool:
         return key in self.reached
 
