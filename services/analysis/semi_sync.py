@@ -11,6 +11,7 @@ from services.model.durability_policy import (
     is_unprotected,
     why_cannot_acknowledge,
 )
+from services.model.holdings import relay_log_caution
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.lossless import too_few_acks_warning, unsafe_settings
 from services.model.plurals import pluralize
@@ -144,10 +145,11 @@ def stopped_acknowledgers_warning(facts: Facts) -> str:
             need, fix = "is refused until that thread runs", f"fix error {replica.last_sql_errno} and {fix}"
     if len(stopped) < master.required_ack_count:  # every commit is also on a replica that applies it
         need = "may leave too few replicas to acknowledge"
-    return (
+    text = (
         f"the commits of {master.key} depend on {replica.key}, which stores them in its relay log although "
         f"its SQL thread is stopped; the next failover {need}: {fix}, or add a replica"
     )
+    return "; ".join(filter(None, (text, relay_log_caution(replica))))
 
 
 def _max_connected_clients(facts: Facts) -> int:

@@ -6,6 +6,9 @@ Connections that wait for the lock are killed, because they would commit as soon
 
 The lock blocks the SQL thread but not the IO thread, so the server can acknowledge the new master's commits.
 A failover that needs its relay log releases the lock. So does the end of the leader's term or process.
+
+Hooks often reconfigure the old master's replication. Their statements must not wait for the lock, which waits
+for the hooks, because the new master's commits may need this replica.
 """
 
 from __future__ import annotations
@@ -16,14 +19,16 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 
+from services.changes.steps.blocked_replicas import is_applier, waiting_stops
 from services.changes.steps.fencing import Client, kill_sessions, list_clients
 from services.model.gtid_text import format_gtids
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.mysql.connection import Connection, Login, Row
-from services.mysql.errors import MySQLError
+from services.mysql.errors import MySQLError, StatementError
 from services.mysql.exempt_accounts import ExemptAccounts
 from services.mysql.session import FencedSession, Mandate, MandateOverError
+from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication
 
 __all__ = ["STATE_QUERY", "CommitLock", "CommitLocks"]
 
@@ -70,6 +75,7 @@ class CommitLock:
             await asyncio.sleep(_WATCH_SECONDS)
             with suppress(MySQLError, MandateOverError):
                 await self._kill_writers()
+                await self._let_replication_change()
             if self._mandate.remaining_seconds() > 0:
                 leased_at = time.monotonic()
         self.is_held = False
@@ -85,6 +91,19 @@ class CommitLock:
             await kill_sessions(self.session, waiting, step=_STEP)
         return bool(waiting)
 
+    async def _let_replication_change(self) -> None:
+        rows = await self.session.read("SHOW PROCESSLIST")
+        blocked = [row for row in rows if row["State"] in READ_LOCK_STATES]
+        if waiting_stops(rows) and not self.session.several_channels:
+            for row in blocked:
+                with suppress(StatementError):  # workers exit with their coordinator
+                    if is_applier(row, self.session):  # its transaction rolls back
+                        await self.session.act(f"KILL {int(row['Id'])}", step=_STEP)
+        # gtid_slave_pos is stored in a table. The moment without the lock is safe only if no writer uses it.
+        is_needed = any(changes_replication(str(row["Info"])) for row in blocked)
+        if is_needed and self.is_held and not self._has_writers():
+            await self.session.read_all("UNLOCK TABLES", "FLUSH TABLES WITH READ LOCK")
+
     async def finish(self) -> str:
         """Release the lock once clients have left. Return what the server wrote since the switch, or ""."""
         deadline = time.monotonic() + _ROUTING_SECONDS
@@ -93,10 +112,11 @@ class CommitLock:
         while self.is_held and self._has_writers() and time.monotonic() < deadline:
             quiet_at = self._attempted_at + _QUIET_SECONDS
             await asyncio.sleep(min(quiet_at, deadline) - time.monotonic())
-        if self._has_writers():  # they are still routed to the server, and are about to commit
-            await self.unlock()
-            await asyncio.sleep(_QUIET_SECONDS)
+        is_still_routed = self._has_writers()
         try:
+            await self.unlock()
+            if is_still_routed:  # its clients are about to commit
+                await asyncio.sleep(_QUIET_SECONDS)
             return await self._describe_writes()
         finally:
             await self.release()

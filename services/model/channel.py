@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import fields
 from enum import Enum
 from operator import attrgetter
@@ -18,19 +19,22 @@ __all__ = [
     "NETWORK_ERRNOS",
     "NO_TLS",
     "OFFLINE_ERRNOS",
-    "RELAY_LOG_ERRNOS",
     "Channel",
     "ChannelTls",
     "ThreadState",
     "channel_fields",
+    "is_relay_log_error",
 ]
 
 GROUP_CHANNELS = "group_replication_"
 """The name prefix of Group Replication channels."""
 OFFLINE_ERRNOS = frozenset({3032, 6400})
 """IO thread errors for a source in ``offline_mode``: ER_SERVER_OFFLINE_MODE, without and with a reason."""
-RELAY_LOG_ERRNOS = frozenset({1594, 13121})
-"""SQL thread errors for an unreadable relay log: on MariaDB and MySQL 5.7, and on later versions of MySQL."""
+_RELAY_LOG_ERRNOS = frozenset({1594, 13121})
+"""SQL thread errors for an unreadable event: on MariaDB and MySQL 5.7, and on later versions of MySQL."""
+_FATAL_ERRNOS = frozenset({1593, 13117})
+"""The general error of the same versions, which only its text attributes to a relay log's first bytes."""
+_BAD_HEADER = re.compile("header from the binary log|bad magic number|initializing relay log position")
 NETWORK_ERRNOS = frozenset(
     {
         # Client library errors: the server did not reply (MySQL errmsg.h).
@@ -133,3 +137,8 @@ def channel_fields(channel: Channel) -> dict[str, object]:
         "replication_tls": channel.tls,
         **dict(zip(_SHARED_FIELDS, _shared_values(channel), strict=True)),
     }
+
+
+def is_relay_log_error(errno: int, text: str) -> bool:
+    """Return whether an SQL thread's error means that it cannot read its relay log."""
+    return errno in _RELAY_LOG_ERRNOS or (errno in _FATAL_ERRNOS and bool(_BAD_HEADER.search(text)))

@@ -25,6 +25,7 @@ __all__ = [
     "exclude_originated_on",
     "executed_by",
     "has_unapplied_events",
+    "relay_log_caution",
     "replica_transactions",
     "start_discards_relay_log",
 ]
@@ -112,6 +113,16 @@ def _without_origins(
 def has_unapplied_events(replica: Instance) -> bool:
     held = replica_transactions(replica, replica, empty_set_for(replica, [replica]))
     return bool(held.unreadable or held.retrieved - held.executed)
+
+
+def relay_log_caution(replica: Instance) -> str:
+    """Warn of the usual way to repair a replica if it would lose the relay log. Otherwise return ""."""
+    is_stopped = replica.using_mariadb_gtid and replica.applier_state is ThreadState.STOPPED
+    if not is_stopped or start_discards_relay_log(replica):
+        return ""
+    return (
+        f"do not run STOP SLAVE on {replica.key} or restart it, because MariaDB would discard its relay log"
+    )
 
 
 def start_discards_relay_log(replica: Instance) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.cluster_record.record import MemberState, Role
 from services.model.binlog_gap import why_behind_gap, without_unlogged_history
-from services.model.channel import RELAY_LOG_ERRNOS, ThreadState
+from services.model.channel import ThreadState, is_relay_log_error
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
@@ -110,7 +110,8 @@ def is_refused_by_source(replica: Instance) -> bool:
 
 def has_unreadable_relay_log(replica: Instance) -> bool:
     """Return whether the SQL thread has stopped at a damaged relay log that GTIDs allow to fetch again."""
-    is_damaged = replica.applier_state is ThreadState.STOPPED and replica.last_sql_errno in RELAY_LOG_ERRNOS
+    is_stopped = replica.applier_state is ThreadState.STOPPED
+    is_damaged = is_stopped and is_relay_log_error(replica.last_sql_errno or 0, replica.last_sql_error)
     return is_damaged and (replica.using_oracle_gtid or replica.using_mariadb_gtid)
 
 

@@ -39,6 +39,7 @@ from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.poll import HELLO, PolledServer
 from services.mysql.session_state import OWN_SQL_MODE
+from services.mysql.statement_kinds import STATEMENT_TAG
 
 __all__ = ["FencedSession", "Mandate", "MandateOverError", "NewerTermError"]
 
@@ -440,7 +441,7 @@ class FencedSession:
             raise
 
     def _comment(self, step: str) -> str:
-        return f"/* orchestray term={self._mandate.term} step={step} */"
+        return f"{STATEMENT_TAG}{self._mandate.term} step={step} */"
 
     @contextlib.asynccontextmanager
     async def _exclusive_use(self) -> AsyncIterator[None]:

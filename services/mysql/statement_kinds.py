@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 from itertools import pairwise
 
-__all__ = ["READ_LOCK_STATES", "is_read"]
+__all__ = ["READ_LOCK_STATES", "STATEMENT_TAG", "changes_replication", "is_foreign_write", "is_read"]
 
 READ_LOCK_STATES = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
 """The states of sessions that wait for a global read lock or a backup lock."""
+STATEMENT_TAG = "/* orchestray term="
+"""How each of orchestray's changing statements begins."""
 
 _TOKEN = re.compile(
     r"""/\*M?!\d*                                   # an executable comment: its content counts
@@ -23,6 +25,15 @@ _READING = frozenset({"SELECT", "WITH", "TABLE", "VALUES", "DO", "SET"})
 _WRITING = frozenset({"UPDATE", "DELETE", "INSERT", "REPLACE", "ALTER", "CREATE", "DROP", "LOAD", "CALL"})
 _FUNCTIONS = frozenset({"INSERT", "REPLACE"})
 _MAX_CHARACTERS = 100_000
+_REPLICATION = re.compile(
+    r"\s*(?:SET\s+(?:GLOBAL\s+|@@global\.)gtid_slave_pos|CHANGE\s+MASTER|RESET\s+(?:SLAVE|REPLICA))\b",
+    re.IGNORECASE,
+)
+
+
+def changes_replication(statement: str) -> bool:
+    """Return whether a MariaDB statement sets a replica's source or position."""
+    return bool(_REPLICATION.match(statement))
 
 
 def is_read(statement: str) -> bool:
@@ -35,3 +46,10 @@ def is_read(statement: str) -> bool:
         word in _WRITING and not (word in _FUNCTIONS and following == "(")
         for word, following in pairwise([*words, ""])
     )
+
+
+def is_foreign_write(statement: str, state: str) -> bool:
+    """Return whether a session of orchestray's own user writes data for another program."""
+    first = next((word.upper() for word in _TOKEN.findall(statement[:_MAX_CHARACTERS]) if word), "")
+    is_write = first in _WRITING or first == "COMMIT" or state in READ_LOCK_STATES
+    return is_write and not statement.startswith(STATEMENT_TAG)

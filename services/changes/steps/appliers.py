@@ -107,7 +107,8 @@ async def check_applier_not_blocked(
     A blocked thread cannot catch up, and a STOP would hang and take effect long after the operation ended.
     """
     deadline = time.monotonic() + _BLOCKED_SECONDS
-    fixes = {LOCK_WAIT: "release that lock"} if by_lock else {}
+    unless = ", unless a takeover holds it until its post hooks have ended" if session.dialect.mariadb else ""
+    fixes = {LOCK_WAIT: f"release that lock{unless}"} if by_lock else {}
     if by_semi_sync:
         fixes[_ACK_WAIT] = f"first run `orchestray -c disable-semi-sync-master -i {session.key}`"
     while fixes and not session.several_channels:

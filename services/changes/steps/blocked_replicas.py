@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 import time
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -19,7 +20,14 @@ from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES
 from services.planning.plan import Step
 
-__all__ = ["LOCK_WAIT", "check_no_waiting_stop", "describe_blockers", "has_waiting_stop", "is_applier"]
+__all__ = [
+    "LOCK_WAIT",
+    "check_no_waiting_stop",
+    "describe_blockers",
+    "has_waiting_stop",
+    "is_applier",
+    "waiting_stops",
+]
 
 LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
 _STOP_SECONDS = 1.0
@@ -34,6 +42,7 @@ _LOCK_HOLDERS = (
     "JOIN performance_schema.threads AS holder ON holder.THREAD_ID = held.OWNER_THREAD_ID "
     "WHERE wanted.LOCK_STATUS = 'PENDING' AND held.LOCK_STATUS = 'GRANTED' AND waiter.PROCESSLIST_ID IN ({})"
 )
+_TRANSACTIONS = "SELECT trx_mysql_thread_id AS id FROM information_schema.innodb_trx"
 
 
 def is_applier(row: Row, session: FencedSession) -> bool:
@@ -47,7 +56,7 @@ def is_applier(row: Row, session: FencedSession) -> bool:
     )
 
 
-def _waiting_stops(rows: Sequence[Row]) -> list[Row]:
+def waiting_stops(rows: Sequence[Row]) -> list[Row]:
     """Return the STOP statements that wait for the SQL thread."""
     return [
         row
@@ -60,7 +69,7 @@ async def has_waiting_stop(session: FencedSession) -> bool:
     """Return whether a STOP keeps waiting for the SQL thread. A recent one is given time to end."""
     deadline = time.monotonic() + _STOP_SECONDS
     # The process list does not show the channel, and other channels are not affected.
-    while not session.several_channels and (stops := _waiting_stops(await session.read("SHOW PROCESSLIST"))):
+    while not session.several_channels and (stops := waiting_stops(await session.read("SHOW PROCESSLIST"))):
         if time.monotonic() > deadline or any(int(row["Time"]) > _STOP_SECONDS for row in stops):
             return True
         await asyncio.sleep(_CHECK_SECONDS)
@@ -75,7 +84,7 @@ async def check_no_waiting_stop(step: Step, session: FencedSession) -> None:
 async def describe_blockers(session: FencedSession) -> str:
     """Name the sessions that hold up replication, or return "". Their statements may hold secrets."""
     rows = await session.read("SHOW PROCESSLIST")
-    stops = _waiting_stops(rows)
+    stops = waiting_stops(rows)
     waiting = [row for row in rows if is_applier(row, session) and LOCK_WAIT.match(str(row["State"]))]
     texts = [f"the STOP REPLICA of {_names(stops)} waits for the SQL thread"] if stops else []
     if waiting:
@@ -98,10 +107,20 @@ async def _lock_holders(session: FencedSession, rows: Sequence[Row], waiting: Se
         held = await session.read(_LOCK_HOLDERS.format(", ".join(str(int(row["Id"])) for row in waiting)))
         if holders := [row for row in clients if row["Id"] in {holder["id"] for holder in held}]:
             return f" by {_names(holders)}"
-    others = sorted(
-        (row for row in clients if row["User"] != ours["user"]), key=lambda row: -int(row["Time"])
-    )
-    return f", probably by {_names(others, ' or ')}" if others else ""
+    others = [row for row in clients if row["User"] != ours["user"]]
+    suspects = await _likely_holders(session, others, is_global=waiting[0]["State"] in READ_LOCK_STATES)
+    return f", probably by {_names(suspects, ' or ')}" if suspects else ""
+
+
+async def _likely_holders(session: FencedSession, clients: Sequence[Row], *, is_global: bool) -> list[Row]:
+    """Order the clients by suspicion. A pool has many idle connections of one user, and a backup has one."""
+    per_user = Counter(row["User"] for row in clients)
+    ranked = sorted(clients, key=lambda row: (per_user[row["User"]], -int(row["Time"])))
+    if is_global:
+        return ranked
+    in_transaction = {row["id"] for row in await session.read(_TRANSACTIONS)}
+    active = [row for row in clients if row["Id"] in in_transaction or row["Command"] != "Sleep"]
+    return sorted(active, key=lambda row: -int(row["Time"])) or ranked  # LOCK TABLES needs neither
 
 
 def _names(rows: Sequence[Row], separator: str = " and ") -> str:

@@ -132,7 +132,8 @@ async def _wait_running(
 
 def _not_running(step: Step, channel: Row | None) -> StepFailedError:
     error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
-    return StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}")
+    applies = " (its SQL thread runs)" if _are_running(channel, ("Replica_SQL_Running",)) else ""
+    return StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}{applies}")
 
 
 def _are_running(channel: Row | None, threads: tuple[str, ...]) -> bool:

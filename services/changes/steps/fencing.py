@@ -28,7 +28,7 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError, advice_for
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.mysql.session import FencedSession
-from services.mysql.statement_kinds import READ_LOCK_STATES, is_read
+from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication, is_foreign_write, is_read
 
 __all__ = [
     "WAITING_COMMITS",
@@ -68,6 +68,7 @@ class Client:
     is_idle: bool
     is_writing: bool
     waits_for_read_lock: bool
+    """Whether a global read lock holds up its statement, unless that only configures replication."""
 
 
 async def fence(session: FencedSession, *, step: str) -> None:
@@ -127,8 +128,8 @@ async def _ids_in_transaction(session: FencedSession) -> set[int]:
 
 
 async def list_clients(session: FencedSession) -> list[Client]:
+    """List the connections of other programs. One that shares our user is recognized only while it writes."""
     (ours,), rows = await session.read_all("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user", _SESSIONS)
-    spared = {"system user", "event_scheduler", ours["user"]}
     return [
         Client(
             id=int(row["Id"]),
@@ -136,10 +137,12 @@ async def list_clients(session: FencedSession) -> list[Client]:
             host=str(row["Host"]),
             is_idle=row["Command"] == "Sleep",
             is_writing=bool(row["Info"]) and not is_read(str(row["Info"])),
-            waits_for_read_lock=row["State"] in READ_LOCK_STATES,
+            waits_for_read_lock=row["State"] in READ_LOCK_STATES
+            and not changes_replication(str(row["Info"])),
         )
         for row in rows
-        if row["User"] not in spared
+        if row["User"] not in ("system user", "event_scheduler")
+        and (row["User"] != ours["user"] or is_foreign_write(str(row["Info"]), str(row["State"])))
         and row["Command"] != "Killed"
         and not str(row["Command"]).startswith("Binlog Dump")
     ]

@@ -129,13 +129,12 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
     return session.dialect.by_gtid
 
 
-async def set_start_position(step: Step, env: Environment, session: FencedSession) -> str | None:
-    """Set where a MariaDB server starts to replicate, and return that. Return None if a dump has set it."""
+async def set_start_position(step: Step, env: Environment, session: FencedSession) -> None:
+    """Set where a MariaDB server starts to replicate, unless a dump has set it."""
     if await _has_unlogged_position(step, env, session):
-        return await _set_replica_position(step, session, _CURRENT_POSITION)
-    if await _has_loaded_position(step, env, session):
-        return None
-    return await _set_replica_position(step, session)
+        await _set_replica_position(step, session, _CURRENT_POSITION)
+    elif not await _has_loaded_position(step, env, session):
+        await _set_replica_position(step, session)
 
 
 async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession) -> None:

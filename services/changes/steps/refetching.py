@@ -10,7 +10,7 @@ from services.changes.steps.controls import wait_until_steady
 from services.changes.steps.relay_logs import channel_and_executed, parse_set, retrieved_by
 from services.changes.steps.retrieved import why_relay_log_needed
 from services.changes.steps.source_names import configured_source, source_of
-from services.model.channel import RELAY_LOG_ERRNOS
+from services.model.channel import is_relay_log_error
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -25,7 +25,8 @@ async def refetch_relay_log(step: Step, env: Environment) -> None:
     channel = known.status
     if channel is None or source_of(channel, env) != step.source:
         raise StepFailedError(step, f"it no longer replicates from {step.source}")
-    if int(channel["Last_SQL_Errno"]) not in RELAY_LOG_ERRNOS and step.number not in env.state.decided:
+    is_unreadable = is_relay_log_error(int(channel["Last_SQL_Errno"]), str(channel["Last_SQL_Error"]))
+    if not is_unreadable and step.number not in env.state.decided:
         raise StepFailedError(step, "its SQL thread no longer reports an unreadable relay log")
     # The first check spares the IO thread, which MariaDB cannot restart without discarding the relay log.
     await _check_source_has_all(step, env, session)

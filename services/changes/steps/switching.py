@@ -118,8 +118,8 @@ async def _prepare_commit_lock(step: Step, env: Environment, old: FencedSession)
     return env.state.commit_lock
 
 
-async def _set_start_position(step: Step, env: Environment, old: FencedSession) -> str | None:
-    return await set_start_position(replace(step, instance=step.source, source=step.instance), env, old)
+async def _set_start_position(step: Step, env: Environment, old: FencedSession) -> None:
+    await set_start_position(replace(step, instance=step.source, source=step.instance), env, old)
 
 
 @asynccontextmanager
@@ -220,9 +220,11 @@ async def _lock_out_privileged(step: Step, env: Environment, old: FencedSession,
     )
     for _ in range(_POSITION_ATTEMPTS):
         killed = await _kill_privileged(step, env, old, lock)
-        start = await _set_start_position(step, env, old) if must_be_exact else None
+        if must_be_exact:
+            (before,) = await old.read(STATE_QUERY)
+            await _set_start_position(step, env, old)
         state = await _take_lock(step, env, old, lock)
-        if start is None or sorted(start.split(",")) == sorted(str(state["place"]).split(",")):
+        if not must_be_exact or state["place"] == before["place"]:
             lock.watch(state, killed)
             return await position_of(step, old) if step.by_position else parse_position([state])
         await lock.unlock()

@@ -28,6 +28,7 @@ from services.planning.failover.refusals import (
     check_cluster_preconditions,
     check_required_gtids,
     no_candidate_advice,
+    with_relay_log_advice,
 )
 from services.planning.failover.succession import SuccessionCheck
 from services.planning.fitness import is_closed
@@ -144,6 +145,7 @@ def plan_promotion(
     cause = risk or Cause(
         RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {reasons or 'none can be reached'}"
     )
+    way = with_relay_log_advice(way, candidates)
     return Refusal(cause=cause, ranking=ranking, loss=describe_known_loss(frozen.failed, candidates), way=way)
 
 

@@ -10,11 +10,13 @@ from services.cluster_record.record import WriteState
 from services.cluster_record.required_gtids import logged_on, required_gtids
 from services.model.durability_policy import is_unprotected
 from services.model.gtid_text import format_gtids
+from services.model.holdings import relay_log_caution
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
 from services.model.records.departure import DepartureCause
+from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
@@ -37,6 +39,7 @@ __all__ = [
     "check_required_gtids",
     "missing_required_gtids",
     "no_candidate_advice",
+    "with_relay_log_advice",
 ]
 
 MAX_ABANDONED_TRANSACTIONS = 1000
@@ -228,6 +231,16 @@ def accept_loss_advice(failed: InstanceKey) -> str:
         "remove the cause, restore the master, or fail over even if transactions are lost: "
         f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
     )
+
+
+def with_relay_log_advice(way: str, candidates: Sequence[Candidate]) -> str:
+    """Put first how to repair a MariaDB replica whose relay log may hold the only copy of commits."""
+    for peer in candidates:
+        can_apply = peer.unapplied_transactions and not has_unreadable_relay_log(peer.instance)
+        if can_apply and (caution := relay_log_caution(peer.instance)):
+            start = f"`orchestray -c start-replica -i {peer.key}`"
+            return f"{caution}: fix what stopped its SQL thread and run {start}; otherwise {way}"
+    return way
 
 
 def no_candidate_advice(frozen: FrozenCluster, policy: PromotionPolicy) -> str:

@@ -25,13 +25,14 @@ __all__ = ["Rehearsal", "caveats", "rehearse"]
 _FIRST_PROMOTION_STEP = 100
 _SEMI_SYNC_REPLICA_CHECKS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
     (
-        lambda replica: (
-            replica.sql_delay_seconds > 0
-            or replica.has_replication_filters
-            or replica.applier_state is ThreadState.STOPPED
-        ),
-        "semi-sync is enabled on {} (delayed, filtered or stopped): a failover is refused if only such a "
+        lambda replica: replica.sql_delay_seconds > 0 or replica.has_replication_filters,
+        "semi-sync is enabled on {} (delayed or filtered): a failover is refused if only such a "
         "replica received the last commit; disable it there with disable-semi-sync-replica",
+    ),
+    (
+        lambda replica: replica.applier_state is ThreadState.STOPPED,
+        "semi-sync is enabled on {} (SQL thread stopped): a failover is refused if only such a replica "
+        "received the last commit and cannot apply it; start that thread with start-replica",
     ),
     (
         lambda replica: replica.using_mariadb_gtid,

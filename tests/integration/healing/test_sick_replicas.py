@@ -16,6 +16,7 @@ from services.policies.recovery import promotion_policy
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.dba_actions import commit, execute, is_writable, purge_logs, rows_of
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.operation_runner import operation_runner
 from tests.support.changes.sick_replicas import (
     backup_lock,
     begin_stop,
@@ -27,6 +28,7 @@ from tests.support.changes.sick_replicas import (
     waiting_stops,
 )
 from tests.support.nodes.live_node import CLUSTER, live_node
+from tests.support.waiting import wait_until
 
 long = pytest.mark.long
 FLAVOURS = [pytest.param(find_mysqld, id="mysql", marks=long), pytest.param(find_mariadbd, id="mariadb")]
@@ -122,6 +124,24 @@ async def test_it_replaces_a_lost_replica_and_its_relay_log_counts_in_the_next_f
 
 
 @long
+async def test_a_refusal_says_how_to_repair_mariadb_without_losing_its_relay_log(mariadbd, tmp_path):
+    async with watched(mariadbd, tmp_path, 1) as setup:
+        master, sick = setup.master, setup.sick
+        row = break_applier(master, sick)
+        rows = await setup.commit(master)
+        master.kill()
+        await setup.until(lambda: setup.node.messages_containing("nobody was promoted"))
+        refusal = setup.node.messages_containing("nobody was promoted")[-1]
+        assert f"do not run STOP SLAVE on {sick.key}" in refusal
+        assert f"start-replica -i {sick.key}" in refusal
+        sick.execute("SET sql_log_bin = 0", f"DELETE FROM app.written WHERE id = {row}")
+        with contextlib.suppress(ChangeRefusedError):  # its IO thread cannot connect
+            await setup.operate("start-replica", sick)
+        await setup.until(lambda: is_writable(sick))
+        assert rows <= rows_of(sick)
+
+
+@long
 async def test_mariadb_keeps_a_relay_log_that_cannot_be_fetched_again_and_says_so(mariadbd, tmp_path):
     async with watched(mariadbd, tmp_path) as setup:
         master, sick, (healthy,) = setup.master, setup.sick, setup.others
@@ -158,6 +178,15 @@ async def test_a_torn_relay_log_is_fetched_again_and_the_discard_is_stored_first
         assert f'"lossless_gtids":"{last}"' in (await setup.node.store.cluster_records.load())[CLUSTER]
         rows = await setup.commit(master)
         await setup.until(lambda: rows <= rows_of(sick))
+
+
+@long
+@pytest.mark.parametrize("find", FLAVOURS)
+async def test_an_empty_relay_log_file_is_fetched_again(find, tmp_path):
+    async with watched(find(), tmp_path, 1, RejoinPolicy="auto") as setup:
+        master, sick = setup.master, setup.sick
+        tear_relay_log(master, sick, empties=True)
+        await setup.until(lambda: threads_of(sick) == ("Yes", "Yes") and rows_of(sick) == rows_of(master))
 
 
 @long
@@ -210,14 +239,19 @@ async def test_a_relay_log_is_fetched_again_only_once_if_the_binary_log_is_damag
         assert len(setup.node.messages_containing(f"rejoin of {sick.key}")) == 1
 
 
-@pytest.mark.parametrize("find", FLAVOURS)
-async def test_start_replica_fails_if_the_sql_thread_stops_again(find, tmp_path):
-    async with watched(find(), tmp_path, 1) as setup:
-        row = break_applier(setup.master, setup.sick)
+async def test_start_replica_fails_if_the_sql_thread_stops_again(make_each_topology, tmp_path):
+    topology = make_each_topology(replicas=1)
+    master, sick = topology.servers
+    master.execute("CREATE TABLE IF NOT EXISTS app.written (id BIGINT PRIMARY KEY)")
+    wait_until(lambda: sick.query("SHOW TABLES FROM app LIKE 'written'"))
+    row = break_applier(master, sick)
+    async with operation_runner(topology, tmp_path) as run:
+        dry_run = await run("start-replica", sick, dry_run=True)
+        assert "stops again with error 1062" in " ".join(dry_run.plan.notes)
         with pytest.raises(ChangeRefusedError, match="Replication not running"):
-            await setup.operate("start-replica", setup.sick)
-        assert channel_of(setup.sick)["Last_SQL_Errno"] == 1062
-        assert row in rows_of(setup.sick)
+            await run("start-replica", sick)
+    assert channel_of(sick)["Last_SQL_Errno"] == 1062
+    assert row in rows_of(sick)
 
 
 @pytest.mark.parametrize("find", FLAVOURS)
@@ -251,3 +285,17 @@ async def test_a_refusal_names_the_session_that_blocks_the_only_candidate(find, 
             await setup.until(lambda: setup.node.messages_containing(f"session {backup} (root@localhost"))
         await setup.until(lambda: is_writable(setup.sick))
         assert rows <= rows_of(setup.sick)
+
+
+@long
+async def test_an_open_transaction_is_named_rather_than_older_idle_connections(mariadbd, tmp_path):
+    async with watched(mariadbd, tmp_path, 1, ReasonableReplicationLagSeconds=1) as setup:
+        with contextlib.ExitStack() as links:
+            *_pool, report = [links.enter_context(setup.sick.root(60)) for _ in range(5)]
+            report.query("BEGIN")
+            report.query("SELECT * FROM app.written")
+            setup.master.execute("ALTER TABLE app.written COMMENT 'altered'")
+            setup.master.kill()
+            named = f"probably by session {report.thread_id()} (root@localhost"
+            await setup.until(lambda: setup.node.messages_containing(named))
+        await setup.until(lambda: is_writable(setup.sick))

@@ -30,7 +30,8 @@ long = pytest.mark.long
 class RoutedWriters:
     """Clients that open a connection for each write, to the port in the file ``route``."""
 
-    def __init__(self, topology, route):
+    def __init__(self, topology, route, account=None):
+        self._account = account or topology.accounts.application
         self.route, self.acknowledged, self.attempts = route, [], 0
         self._topology, self._rows, self._stop = topology, itertools.count(), threading.Event()
         route.write_text(str(topology.master.port))
@@ -57,7 +58,7 @@ class RoutedWriters:
             self.attempts += 1
             with (
                 contextlib.suppress(pymysql.Error, OSError),
-                connect(server, self._topology.accounts.application) as link,
+                connect(server, self._account) as link,
             ):
                 link.cursor().execute("INSERT INTO app.written VALUES (%s, 0)", (row,))
                 self.acknowledged.append(row)
@@ -113,6 +114,18 @@ async def test_a_takeover_and_one_back_lose_no_write_of_a_privileged_account(ver
         stage.clear()
 
 
+@long
+async def test_no_write_is_lost_if_the_application_shares_our_account(make_mariadb_topology, tmp_path):
+    topology = make_privileged(make_mariadb_topology(replicas=1))
+    (old, new), ours = topology.servers, topology.accounts.orchestray
+    old.execute(f"GRANT ALL PRIVILEGES ON *.* TO {ours.user}")
+    writers = RoutedWriters(topology, tmp_path / "route", ours)
+    async with operation_runner(topology, tmp_path, **writers.hook()) as run:
+        with writers:
+            assert (await run(TAKEOVER, old, new.key)).error == ""
+        await assert_nothing_lost(run.node, writers, new, [old])
+
+
 @pytest.mark.parametrize("replicas", [1, pytest.param(2, marks=long)])
 async def test_neither_commits_nor_a_failover_wait_for_a_hook(make_mariadb_topology, tmp_path, replicas):
     topology = make_privileged(make_mariadb_topology(replicas=replicas))
@@ -139,6 +152,30 @@ async def test_neither_commits_nor_a_failover_wait_for_a_hook(make_mariadb_topol
         gate.touch()
         assert (await reply).error == ""
         await assert_nothing_lost(run.node, writers, master, {old, *others} - {master})
+
+
+@pytest.mark.parametrize(
+    "options", [{}, pytest.param({"slave_parallel_threads": "4"}, marks=long)], ids=["default", "parallel"]
+)
+async def test_a_hook_can_reconfigure_the_old_masters_replication(make_mariadb_topology, tmp_path, options):
+    topology = make_privileged(make_mariadb_topology(replicas=1, options=options))
+    old, new = topology.servers
+    writers, gate = RoutedWriters(topology, tmp_path / "route"), tmp_path / "gate"
+    reconfigure = ("STOP SLAVE", "SET GLOBAL gtid_slave_pos = @@gtid_current_pos", "START SLAVE")
+    async with operation_runner(topology, tmp_path, **writers.hook(gate)) as run:
+        with writers:
+            reply = asyncio.ensure_future(run(TAKEOVER, old, new.key))
+            await run.node.until(lambda: run.node.messages_containing(f"{new.key} replaced"))
+            await asyncio.to_thread(new.execute, "INSERT INTO app.written VALUES (-1, 0)", timeout_seconds=5)
+            await asyncio.to_thread(old.execute, "STOP SLAVE", "START SLAVE", timeout_seconds=5)
+            await asyncio.to_thread(writers.stop)
+        await asyncio.to_thread(old.execute, *reconfigure, timeout_seconds=10)
+        await asyncio.to_thread(new.execute, "INSERT INTO app.written VALUES (-2, 0)", timeout_seconds=5)
+        with pytest.raises(pymysql.OperationalError):  # it is still locked
+            await asyncio.to_thread(old.execute, "INSERT INTO app.written VALUES (-3, 0)")
+        gate.touch()
+        assert (await reply).error == ""
+        await assert_nothing_lost(run.node, writers, new, [old])
 
 
 @long

@@ -38,9 +38,11 @@ def break_applier(master, replica, table="app.written"):
     return row
 
 
-def tear_relay_log(master, replica, table="app.written"):
-    """Make the SQL thread fail at a damaged transaction. The IO thread keeps running."""
+def tear_relay_log(master, replica, table="app.written", *, empties=False):
+    """Make the SQL thread fail at a damaged transaction, or at an empty file. The IO thread keeps running."""
     stop_applier(master, replica)
+    if empties:
+        replica.execute("FLUSH LOCAL RELAY LOGS")
     master.execute(f"INSERT INTO {table} (id) VALUES ({-time.time_ns()})")
     end = master.query(dialect_for(master.variable("version")).binary_log_status)[0]["Position"]
     wait_until(lambda: channel_of(replica)["Read_Source_Log_Pos"] >= end)
@@ -49,6 +51,8 @@ def tear_relay_log(master, replica, table="app.written"):
     with file.open("r+b") as log:  # before the event that names the next file
         log.seek(-120, 2)
         log.write(bytes(60))
+        if empties:
+            log.truncate(0)
     execute(replica, "START REPLICA SQL_THREAD")
     wait_until(lambda: channel_of(replica)["Last_SQL_Errno"])
 
