@@ -50,9 +50,11 @@ class OperationPolicy:
 
     @property
     def rejoin(self) -> RejoinRules:
+        durability = self.takeover.promotion.durability
         return RejoinRules(
             queries_account=self.takeover.queries_account,
-            is_managed=self.takeover.promotion.durability.is_managed,
+            is_managed=durability.is_managed,
+            may_continue=durability.is_managed and durability.may_continue and not durability.is_paused,
         )
 
     def servers(self, instances: Iterable[Instance]) -> Servers:

@@ -30,7 +30,7 @@ from services.planning.rejoin.rejoin import (
     extra_transactions,
     has_leftover_channel,
 )
-from services.planning.semi_sync.blocking_check import first_shortage, is_acknowledging
+from services.planning.semi_sync.blocking_check import Shortage, first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import (
     CopyOptions,
@@ -102,8 +102,10 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     before.append(
         step(target, StepKind.FORGET_SOURCE, "remove its replication channel, so that no failover uses it")
     )
-    if shortage := first_shortage(in_sequence(before), list(servers)):
-        return Refusal.because(str(shortage))
+    shortage = first_shortage(in_sequence(before), list(servers))
+    if shortage and (why := _why_still_needed(target, shortage, rules)):
+        return Refusal.because(why)
+    unprotected = f"commits on {master.key} pause for up to 5 s, and are unprotected until it has a replica"
     what = (
         f"replace all its data with a copy of {donor.key}, "
         f"using {'RebuildProcesses' if method.by_hook else 'CLONE'}"
@@ -132,7 +134,20 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
             f"all data, accounts and binary logs on {target.key} will be deleted",
             *([f"these transactions are on {target.key} but not on the master: {extra}"] if extra else []),
             *([account] if rejoin_with_own_channel(after) else []),
+            *([unprotected] if shortage and not shortage.replicas else []),
         ),
+    )
+
+
+def _why_still_needed(target: Instance, shortage: Shortage, rules: RejoinRules) -> str:
+    """Return why the master cannot spare a semi-sync replica. A policy may spare one that does not apply."""
+    if not rules.is_managed or target.applier_state is not ThreadState.STOPPED:
+        return str(shortage)
+    if rules.may_continue or shortage.replicas:
+        return ""
+    return (
+        f"the commits of {shortage.master} depend on {target.key}, and would wait for the whole rebuild: add "
+        "a replica first, or set OnLastReplicaLost to continue until the rebuild has ended"
     )
 
 

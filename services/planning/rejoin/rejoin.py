@@ -61,6 +61,8 @@ class RejoinRules:
     """Whether ``ReplicationCredentialsQuery`` is configured."""
     is_managed: bool = False
     """Whether a durability policy enables semi-sync after the server has caught up."""
+    may_continue: bool = False
+    """Whether that policy lets the master commit once its last semi-sync replica is gone."""
 
 
 def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[Instance]:

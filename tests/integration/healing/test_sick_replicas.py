@@ -142,6 +142,31 @@ async def test_a_refusal_says_how_to_repair_mariadb_without_losing_its_relay_log
 
 
 @long
+async def test_the_only_replica_can_be_rebuilt_although_it_acknowledges(mysqld, tmp_path):
+    async with watched(mysqld, tmp_path, 1, OnLastReplicaLost="continue") as setup:
+        master, sick = setup.master, setup.sick
+        break_applier(master, sick)
+        await asyncio.to_thread(setup.cluster.write)
+        setup.cluster.supervise(sick, delay=0.1)
+        request = OperationRequest(name="rebuild", key=sick.key, force=True)
+        result = await setup.node.healing.rebuilds.request(request, setup.node.mandate)
+        assert "unprotected" in "; ".join(result.plan.notes)
+        await setup.until(lambda: setup.node.messages_containing(f"rebuild of {sick.key} done"), 90)
+        await setup.settle(master, sick)
+        setup.cluster.writers.stop()
+        await setup.until(lambda: rows_of(sick) == rows_of(master))
+
+
+@long
+async def test_the_policy_block_names_the_way_to_rebuild_the_only_replica(mysqld, tmp_path):
+    async with watched(mysqld, tmp_path, 1) as setup:
+        break_applier(setup.master, setup.sick)
+        request = OperationRequest(name="rebuild", key=setup.sick.key, force=True)
+        with pytest.raises(ChangeRefusedError, match="set OnLastReplicaLost to continue"):
+            await setup.node.healing.rebuilds.request(request, setup.node.mandate)
+
+
+@long
 async def test_mariadb_keeps_a_relay_log_that_cannot_be_fetched_again_and_says_so(mariadbd, tmp_path):
     async with watched(mariadbd, tmp_path) as setup:
         master, sick, (healthy,) = setup.master, setup.sick, setup.others

@@ -125,9 +125,14 @@ async def test_a_detection_is_sent_before_its_recovery_even_if_stored_later(
     reporter = IncidentReporter(
         store, lambda: policy, pytest.fail, acts=lambda: True, node="n", unstored=lambda: detections.unstored
     )
-    view = SimpleNamespace(cluster=SimpleNamespace(name="a:3306", alias="orders", id="c1"))
+    view = SimpleNamespace(cluster=SimpleNamespace(name="a:3306", alias="orders", id="c1"), instance={}.get)
     finding = SimpleNamespace(
-        analyzed_instance_key=A, analysis="DeadMaster", actionable=True, count_replicas=1, replicas=(B,)
+        analyzed_instance_key=A,
+        analysis="DeadMaster",
+        actionable=True,
+        last_check_valid=False,
+        count_replicas=1,
+        replicas=(B,),
     )
     detections.report(view, finding)
     await store.recoveries.begin(
