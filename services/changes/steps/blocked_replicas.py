@@ -61,7 +61,7 @@ def waiting_stops(rows: Sequence[Row]) -> list[Row]:
     return [
         row
         for row in rows
-        if str(row["State"]).startswith("Killing ") and "IO_THREAD" not in str(row["Info"])
+        if str(row["State"]).startswith("Killing ") and "IO_THREAD" not in str(row["Info"]).upper()
     ]
 
 
