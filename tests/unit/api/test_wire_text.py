@@ -55,6 +55,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     tuple[DumpThread, ...]: st.just(()),
     tuple[tuple[str, str], ...] | None: st.none(),
     tuple[tuple[Feature, str], ...]: st.just(()),
+    tuple[tuple[InstanceKey, str], ...]: st.just(()),
     Position: st.builds(Position, _TEXTS),
     tuple[Departure, ...]: st.lists(st.builds(Departure, key=_KEYS), max_size=2).map(tuple),
     tuple[ExternalChannel, ...]: st.just(()),

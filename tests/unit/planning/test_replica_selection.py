@@ -18,7 +18,7 @@ REPLICAS = {
     "b": {**STOPPED, "last_sql_errno": 1062},
     "c": STOPPED,
     "d": {**STOPPED, "sql_delay_seconds": 60},
-    "e": {**STOPPED, "data_center": "remote"},
+    "x": {**STOPPED, "data_center": "remote"},
 }
 
 
@@ -30,8 +30,8 @@ REPLICAS = {
         ("bc", LOSSLESS, 1, "c"),
         ("b", LOSSLESS, 1, "b"),
         ("d", LOSSLESS, 1, ""),
-        ("ae", CROSS_ZONE, 1, "a"),
-        ("ce", CROSS_ZONE, 1, "e"),
+        ("ax", CROSS_ZONE, 1, "a"),
+        ("cx", CROSS_ZONE, 1, "x"),
     ],
 )
 def test_a_stopped_replica_only_makes_up_for_a_shortage(names, policy, wait_count, expected):
