@@ -73,6 +73,8 @@ class Session:
             return [{"connections": _MAX_CONNECTIONS}]
         if "Max_used_connections" in statement:
             return [{"Value": CLIENTS}]
+        if statement == "SHOW PROCESSLIST":
+            return []  # no simulated session holds a lock
         assert statement.startswith("SHOW BINLOG EVENTS"), f"the simulation cannot answer {statement}"
         number = int(statement.split(".")[1][:6])
         earlier = host.earlier_logs[number - 2 : number - 1]
