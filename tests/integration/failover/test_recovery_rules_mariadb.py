@@ -377,7 +377,7 @@ async def test_the_grant_needed_to_list_accounts_that_bypass_read_only_is_report
     restart_master_during_recovery(harness)
     outcome = await harness.recover()
     assert outcome.has_successor, outcome
-    assert any("grant SELECT ON mysql.*" in line for line in harness.journal.messages)
+    assert any("GRANT SELECT ON mysql.* TO" in line for line in harness.journal.messages)
 
 
 # GTID states, and what the API shows
