@@ -38,6 +38,7 @@ WRITTEN_AT = {
     "77a7177": "2026-12-25T06:17:23Z",
     "baea723": "2026-12-26T11:21:37Z",
     "0fbb477": "2026-12-30T20:15:36Z",
+    "fdc398e2": "2027-01-01T10:30:45Z",
 }
 VOLATILE_FIELDS = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),

@@ -17,7 +17,7 @@ _IMPATIENT = [pytest.param(release, marks=pytest.mark.alone) for release in RELE
 """These releases do not start if an actor takes more than 2 s to answer."""
 
 
-@pytest.mark.essential_cases("mariadb-291b2ca", "mariadb-77a7177", "mariadb-baea723", "mariadb-0fbb477")
+@pytest.mark.essential_cases(*(f"mariadb-{release}" for release in RELEASES))
 @pytest.mark.parametrize("release", [*_IMPATIENT, *RELEASES[2:]])
 def test_a_master_that_dies_during_the_upgrade_is_replaced(server_binary, release, tmp_path):
     older = {"PYTHONPATH": str(check_out(release, tmp_path))}
