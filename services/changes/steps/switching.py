@@ -218,20 +218,29 @@ async def _lock_out_privileged(step: Step, env: Environment, old: FencedSession,
         step.options_as(SwitchOptions).sets_position
         and not env.state.before[step.instance].log_replica_updates_enabled
     )
+    users = lock.exempt.users  # None if they are unknown
     for _ in range(_POSITION_ATTEMPTS):
-        killed = await _kill_privileged(step, env, old, lock)
-        if must_be_exact:
-            (before,) = await old.read(STATE_QUERY)
-            await _set_start_position(step, env, old)
-        state = await _take_lock(step, env, old, lock)
+        clients = [client for client in await list_clients(old) if users is None or client.user in users]
+        # The lock waits for the commits of killed sessions, so the pause need not cover both in turn.
+        killing = asyncio.ensure_future(kill_sessions(old, clients, step=str(step.number)))
+        try:
+            if must_be_exact:
+                await killing
+                before = await _state_after_exit(step, env, old, clients)
+                await _set_start_position(step, env, old)
+            state = await _take_lock(step, env, old, lock)
+        finally:
+            await killing
+        state = state or await _state_after_exit(step, env, old, clients)
         if not must_be_exact or state["place"] == before["place"]:
-            lock.watch(state, killed)
+            lock.watch(state, clients)
             return await position_of(step, old) if step.by_position else parse_position([state])
         await lock.unlock()
     raise StepFailedError(step, f"accounts that bypass read_only keep writing to {step.source}")
 
 
-async def _take_lock(step: Step, env: Environment, old: FencedSession, lock: CommitLock) -> Row:
+async def _take_lock(step: Step, env: Environment, old: FencedSession, lock: CommitLock) -> Row | None:
+    """Return the row of STATE_QUERY under the lock, or None if our account may not take it."""
     try:
         (state,) = await _block_writes(
             step, env, (lock.session, old), "FLUSH TABLES WITH READ LOCK", STATE_QUERY
@@ -240,24 +249,21 @@ async def _take_lock(step: Step, env: Environment, old: FencedSession, lock: Com
         if error.errno != _NEEDS_PRIVILEGE:  # the preflight has refused this where it matters
             raise
         await env.journal.note(f"{step.source} stays unlocked: {error.reason}")
-        return (await old.read(STATE_QUERY))[0]
+        return None
     lock.is_held = True
     return state
 
 
-async def _kill_privileged(
-    step: Step, env: Environment, old: FencedSession, lock: CommitLock
-) -> Sequence[Client]:
-    """Kill the connections of the accounts that bypass read_only, or all if those are unknown."""
-    users = lock.exempt.users
-    clients = [client for client in await list_clients(old) if users is None or client.user in users]
-    await kill_sessions(old, clients, step=str(step.number))
+async def _state_after_exit(
+    step: Step, env: Environment, old: FencedSession, clients: Sequence[Client]
+) -> Row:
+    """Read STATE_QUERY once the killed ``clients`` have exited. Until then, they may finish a commit."""
     deadline, killed = time.monotonic() + env.timing.switch, {client.id for client in clients}
-    while killed:  # a killed session may still finish its commit
+    while killed:
         if time.monotonic() > deadline:
             raise StepFailedError(step, f"killed connections to {step.source} did not exit: {sorted(killed)}")
         killed &= {int(row["Id"]) for row in await old.read("SHOW PROCESSLIST")}
-    return clients
+    return (await old.read(STATE_QUERY))[0]
 
 
 async def _restore_old_master(step: Step, env: Environment, error: Exception) -> None:
