@@ -47,7 +47,8 @@ class EventQueue:
 
     def report(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
         """Log an event and queue it for delivery."""
-        _log.info(kind, message=message, instance=str(instance), cluster=cluster)
+        log = _log.debug if kind == "debug" else _log.info
+        log(kind, message=message, instance=str(instance), cluster=cluster)
         recovery = structlog.contextvars.get_contextvars().get("recovery", "")
         self._waiting.append((utc_now(), kind, message, instance, cluster, recovery))
         self._has_events.set()

@@ -36,12 +36,15 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.monitoring.store_sync import StoreSync
 from services.mysql.catalog import is_known_empty
+from services.node.finding_log import FindingLog
 from services.node.finding_reports import Findings
+from services.node.finding_webhooks import FindingWebhooks
 from services.node.health_warnings import collect_warnings
 from services.node.log_copies import LogForwarder
 from services.node.login_checks import LoginChecks
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
+from services.node.verdicts import read_stored_blockers
 from services.policies.polling import inventory_policy, login
 from services.recovery.reason_events import NotRecovered
 from services.registrations.topology_snapshots import PeriodicSnapshots
@@ -81,6 +84,14 @@ class RunningTopology:
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
         self._leader = LeaderClient()
         self.findings = Findings(periodic.spawn, self.event, self._consider)
+        self._finding_hooks = FindingWebhooks(lambda: self.settings, self.event, acts=lambda: store_sync.acts)
+        self._finding_log = FindingLog(
+            inventory,
+            lambda: self.settings,
+            partial(read_stored_blockers, store),
+            self.event,
+            self._finding_hooks.send,
+        )
         self.servers = KnownServers(
             inventory,
             store_sync,
@@ -124,6 +135,7 @@ class RunningTopology:
         self._periodic.run(servers.polling.send_deferred)
         every(1.0, self._tick)
         every(1.0, self._report_masters)
+        every(1.0, self._log_findings)
         every(2.0, lambda: self._standby.send(servers.now(), self.settings))
         every(1.0, self._copy_audit)
         every(1.0, self._untag_reinstalled)
@@ -143,6 +155,7 @@ class RunningTopology:
     async def stop(self) -> None:
         """Kill the probes and flush pending writes. Stop the periodic tasks first."""
         self.gateways.stop()
+        await self._finding_hooks.stop()
         await self.servers.polling.stop()
         await self.servers.store_sync.close()
         await self._store.close()
@@ -160,7 +173,13 @@ class RunningTopology:
         )
         if is_due and inventory.policy.analysis.recovers_master(cluster.name, cluster.alias):
             self._periodic.spawn(self.servers.polling.hold())
+        self._periodic.spawn(self._finding_log.log_failures(view))
         return await self._leader.consider(packed(view))
+
+    async def _log_findings(self) -> None:
+        if self.servers.store_sync.is_loaded:  # otherwise downtimes and deposed masters are unknown
+            await self.servers.inventory.pace.make_way()
+            await self._finding_log.update()
 
     def _digest(self) -> None:
         self.servers.inventory.findings(time.monotonic(), ())
@@ -231,7 +250,8 @@ class RunningTopology:
 
     def publish(self, *events: EventRecord) -> None:
         for _, kind, message, *_ in events:
-            self._copies.event(kind, message)
+            if kind != "debug" or self.settings.Debug:
+                self._copies.event(kind, message)
         self.gateways.changed(*events)
 
     async def _untag_reinstalled(self) -> None:

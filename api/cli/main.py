@@ -11,6 +11,9 @@ __all__ = ["SUBCOMMANDS", "main"]
 _OVERVIEW = """\
 orchestray: high availability for MySQL and MariaDB replication
 
+When you are paged:
+  orchestray show [CLUSTER]           what is wrong, why, and how to fix it
+
 Get started:
   orchestray serve --sandbox          try it on real servers on this machine
   orchestray check --config FILE      find out whether a failover would work on your servers
@@ -41,7 +44,8 @@ Other commands:
   completion                          print a script for shell completion
 
 `orchestray help COMMAND` explains one command. `orchestray --version` prints the version.
-A usage error exits with 2. Client commands (-c) exit with 1 for any error, as orchestrator-client does."""
+A usage error exits with 2, or with 3 for `show`.
+Client commands (-c) exit with 1 for any error, as orchestrator-client does."""
 
 SUBCOMMANDS = {
     "access-token": "api.cli.access_token",
@@ -61,6 +65,7 @@ SUBCOMMANDS = {
     "restore": "api.cli.backup",
     "sandbox": "api.cli.sandbox",
     "serve": "api.cli.serve",
+    "show": "api.cli.show",
     "status": "api.cli.cluster",
     "up": "api.cli.cluster",
 }

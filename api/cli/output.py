@@ -18,10 +18,11 @@ class Output:
     """Prints log lines. The format is plain text until the settings have been applied."""
 
     def __init__(self) -> None:
-        self._as_json = False
+        self._as_json = self._is_debug = False
 
     def follow(self, settings: Settings) -> None:
-        """Choose plain text or JSON according to ``LogFormat``."""
+        """Choose plain text or JSON according to ``LogFormat``, and the level according to ``Debug``."""
+        self._is_debug = settings.Debug
         wanted = settings.LogFormat
         self._as_json = wanted == "json" or (wanted == "auto" and not sys.stdout.isatty())
 
@@ -33,6 +34,8 @@ class Output:
     def event(self, event: Mapping[str, Any]) -> None:
         """Print an event from ``/api/events``."""
         at, kind, message = event["At"], event["Kind"], event["Message"]
+        if kind == "debug" and not self._is_debug:
+            return
         line = {"at": at, "kind": kind, "message": message}
         key = event.get("Instance") or {}
         if key.get("Hostname"):

@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
 from prometheus_client.metrics_core import Metric
 
 from api.exposition.families import gauge, gauges
 from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.analysis.catalog import Consequence
 from services.config import Settings
 from services.model.instance import CheckOutcome
-from services.model.topology.tree import Cluster, Topology
+from services.model.topology.tree import Topology
 from services.monitoring.policy import MISSED_POLLS
 from services.node.interface import Node
 from services.planning.failover.survival import Outcome
 from services.planning.fitness import is_closed
 from services.recovery.failover.outlook import Outlook
-from services.views.servers import effective_lag
+from services.views.overview import ClusterLine, Overview
 
 __all__ = ["CLUSTERS_MAX", "OTHERS", "REPLICAS_MAX", "cluster_families"]
 
@@ -28,17 +30,20 @@ REPLICAS_MAX = 1000
 _REPORT_DELAY_SECONDS = 2.0  # time for a poll result to reach the gateway
 
 
-def cluster_families(node: Node, outlooks: Collection[Outlook]) -> Iterator[Metric]:
+def cluster_families(node: Node, overview: Overview) -> Iterator[Metric]:
     topology = node.topology
-    labels = _cluster_labels(topology)
+    labels = _cluster_labels(topology, overview)
+    yield _writable_metric(overview.lines, labels)
     yield from _server_metrics(topology, labels, node.settings)
-    yield _problems_metric(node.analysis, labels)
-    held_back: dict[tuple[str, str], float] = {}
-    for outlook in outlooks:
-        if outlook.supposed.cluster.is_fragment:  # a former master and any replicas left with it
-            continue
-        for blocker in outlook.prevented_by[:1]:
-            held_back[labels[outlook.supposed.cluster.name], blocker.kind] = 1.0
+    yield from _finding_metrics(node.analysis, overview.lines, labels)
+    # Without the store, no outlook is better than a wrong one. A fragment has no failover.
+    lines = () if overview.holding.store_error else overview.lines
+    outlooks = [line.outlook for line in lines if not line.cluster.is_fragment]
+    held_back = {
+        (labels[outlook.supposed.cluster.name], blocker.kind): 1.0
+        for outlook in outlooks
+        for blocker in outlook.prevented_by[:1]
+    }
     help_text = "1 if the cluster would not fail over if its master died now, labelled with the main reason."
     yield gauges("orchestray_recovery_held_back", help_text, ("cluster", "reason"), held_back)
     yield _loss_outcome_metric(outlooks, labels, len(topology.instances))
@@ -49,7 +54,7 @@ def _loss_outcome_metric(outlooks: Collection[Outlook], labels: Mapping[str, str
     outcomes = {
         (labels[outlook.supposed.cluster.name], loss.kind, loss.lost, loss.outcome.value): 1.0
         for outlook in outlooks
-        if not outlook.supposed.cluster.is_fragment and labels[outlook.supposed.cluster.name] != OTHERS
+        if labels[outlook.supposed.cluster.name] != OTHERS
         for loss in outlook.survival
         if servers <= REPLICAS_MAX or loss.outcome is Outcome.NEEDS_HUMAN
     }
@@ -57,46 +62,75 @@ def _loss_outcome_metric(outlooks: Collection[Outlook], labels: Mapping[str, str
     return gauges("orchestray_loss_outcome", help_text, ("cluster", "kind", "lost", "outcome"), outcomes)
 
 
-def _cluster_labels(topology: Topology) -> Mapping[str, str]:
-    return {
-        cluster.name: cluster.alias or cluster.name if number < CLUSTERS_MAX else OTHERS
-        for number, cluster in enumerate(topology.clusters)
+def _cluster_labels(topology: Topology, overview: Overview) -> Mapping[str, str]:
+    """Map the name of each tree to the label of the cluster that it is shown with."""
+    labels = dict.fromkeys((cluster.name for cluster in topology.clusters), OTHERS)
+    for number, line in enumerate(sorted(overview.lines, key=lambda line: line.cluster.master_key)):
+        label = line.cluster.alias or line.cluster.name if number < CLUSTERS_MAX else OTHERS
+        labels |= dict.fromkeys((line.cluster.name, *(server.cluster_name for server in line.servers)), label)
+    return labels
+
+
+def _finding_metrics(
+    analysis: Collection[ReplicationAnalysis], lines: Collection[ClusterLine], labels: Mapping[str, str]
+) -> Iterator[Metric]:
+    found = [(labels[line.cluster.name], finding) for line in lines for finding in line.verdict.findings]
+    series = {
+        (label, one.code.value, str(one.server), str(one.severity), one.meaning): 1.0 for label, one in found
     }
-
-
-def _problems_metric(analysis: Collection[ReplicationAnalysis], labels: Mapping[str, str]) -> Metric:
-    counts: dict[tuple[str, str], float] = {}
-    for finding in analysis:
-        if finding.is_downtimed or finding.skippable_due_to_downtime:
-            continue
-        cluster = labels.get(finding.cluster_details.cluster_name, OTHERS)
-        for code in {finding.analysis, *finding.structure_analysis} - {AnalysisCode.NO_PROBLEM}:
-            counts[code.value, cluster] = counts.get((code.value, cluster), 0) + 1
+    names = ("cluster", "code", "server", "severity", "meaning")
+    yield gauges("orchestray_finding", "1 for each current finding.", names, series)
+    servers = {(one.code, label, one.server) for label, one in found}
+    # In the master's tree, orchestrator's codes count even if the verdict words them differently.
+    judged = {line.cluster.name for line in lines if not line.running}
+    for entry in analysis:
+        name, key = entry.cluster_details.cluster_name, entry.analyzed_instance_key
+        if name in judged and not entry.skippable_due_to_downtime:
+            codes = {entry.analysis, *entry.structure_analysis} - {
+                AnalysisCode.NO_PROBLEM,
+                AnalysisCode.ERRANT_GTID,
+            }
+            servers |= {(code, labels[name], key) for code in codes}
+    counts = Counter((code.value, label) for code, label, _ in servers)
     help_text = "Number of servers that currently have this problem, excluding downtimed servers."
-    return gauges("orchestray_problems", help_text, ("code", "cluster"), counts)
+    yield gauges("orchestray_problems", help_text, ("code", "cluster"), counts)
+
+
+def _writable_metric(lines: Collection[ClusterLine], labels: Mapping[str, str]) -> Metric:
+    writable: dict[str, float] = {}
+    for line in lines:
+        label, master = labels[line.cluster.name], line.master
+        if master is None or not (master.is_standby and master.is_last_check_valid):
+            writable[label] = max(writable.get(label, 0.0), _takes_writes(line))
+    help_text = "1 while applications can commit on the master. A working standby cluster has no value."
+    return gauges("orchestray_cluster_writable", help_text, "cluster", writable)
+
+
+def _takes_writes(line: ClusterLine) -> bool:
+    if any(finding.consequence is Consequence.WRITES_STOPPED for finding in line.verdict.findings):
+        return False
+    masters = (server for server in line.servers if server is line.master or server.is_co_master)
+    return any(
+        server.is_last_check_valid and not (server.read_only or is_closed(server)) for server in masters
+    )
 
 
 def _server_metrics(topology: Topology, labels: Mapping[str, str], settings: Settings) -> Iterator[Metric]:
-    writable: dict[str, float] = {}
     ages: dict[str, float] = {}
     lags: dict[str, float] = {}
     replica_lags: dict[tuple[str, str], float] = {}
     for cluster in topology.clusters:
         label = labels[cluster.name]
-        if not cluster.is_fragment:
-            writable[label] = max(writable.get(label, 0.0), _has_writable_master(cluster, topology))
         for instance in topology.instances_of(cluster):
             if instance.last_check_outcome is CheckOutcome.OK:  # failing servers are polled less often
                 ages[label] = max(ages.get(label, 0.0), topology.now - instance.checked_at)
-            lag = effective_lag(instance)
-            if lag is None or not instance.master_key.is_server_address:
+            lag = instance.effective_lag
+            if lag is None or not (instance.master_key.is_server_address or instance.in_group):
                 continue
             replica_lags[label, str(instance.key)] = lag
             if not instance.is_downtimed:
                 lags[label] = max(lags.get(label, 0.0), lag)
     max_age = MISSED_POLLS * settings.InstancePollSeconds + _REPORT_DELAY_SECONDS
-    help_text = "1 while the master is reachable and writable, and no setting keeps applications out."
-    yield gauges("orchestray_cluster_writable", help_text, "cluster", writable)
     help_text = "Age of the oldest poll result among the cluster's reachable servers."
     yield gauges("orchestray_poll_age_seconds", help_text, "cluster", ages)
     help_text = "Number of clusters with a server that has not been polled for three intervals."
@@ -107,10 +141,3 @@ def _server_metrics(topology: Topology, labels: Mapping[str, str], settings: Set
         help_text = "Lag of each replica, excluding any configured delay."
         names = ("cluster", "server")
         yield gauges("orchestray_replica_lag_seconds", help_text, names, replica_lags)
-
-
-def _has_writable_master(cluster: Cluster, topology: Topology) -> float:
-    master = topology.instances.get(cluster.master_key)
-    if master is None or master.last_check_outcome is not CheckOutcome.OK:
-        return 0.0
-    return float(not master.read_only and not is_closed(master))

@@ -16,6 +16,7 @@ from api.routes.routing import read_router, route
 from api.wire.cluster_records import RecordedCluster, record_to_wire
 from api.wire.explanations import RecoveryExplanation, explanation_to_wire
 from api.wire.rehearsals import ClusterOutlook, Rehearsal, cluster_outlook_to_wire, rehearsal_to_wire
+from services.analysis.families import families_of
 from services.changes.journal.explanation import read_explanation
 from services.host.times import utc_now
 from services.model.keys import InstanceKey, host_and_port
@@ -23,7 +24,7 @@ from services.recovery.failover.outlook import build_outlook, simulate_master_fa
 from services.recovery.failover.outlooks import MANY_SERVERS
 from services.store.recoveries import RecoveryFilter
 from services.views.cluster_records import view_record
-from services.views.overview import owners_of_detached, read_recovery_blockers
+from services.views.overview import read_recovery_blockers
 from services.views.recoveries import load_aftermath
 from services.views.rehearsal import with_failed_servers
 from services.views.timeline import build_timeline
@@ -38,10 +39,8 @@ async def clusters(call: ToCall) -> Response:
     """List all clusters, each with the predicted outcome if its master died now."""
     holding = await read_recovery_blockers(call.node)
     cases = await call.api.outlooks.predict_all(call.topology, call.settings)
-    detached = owners_of_detached(call.topology)  # such as old masters, which are not clusters to a DBA
-    outlooks = (
-        build_outlook(case, call.settings, holding) for case in cases if case.cluster.name not in detached
-    )
+    names = {family.cluster.name for family in families_of(call.topology)}
+    outlooks = (build_outlook(case, call.settings, holding) for case in cases if case.cluster.name in names)
     return json_reply(list(map(cluster_outlook_to_wire, outlooks)))
 
 

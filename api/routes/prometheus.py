@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from starlette.responses import Response
 
 from api.replies import not_found
-from api.routes.call import Call, ToCall
+from api.routes.call import ToCall
 from api.routes.routing import read_router, route
-from services.host.timeouts import wait_for
-from services.recovery.failover.outlook import Outlook, build_outlook
-from services.views.overview import read_recovery_blockers
 
 __all__ = ["PATHS", "reads"]
 
 reads = read_router()
 PATHS = ("/metrics",)
-
-_STORE_SECONDS = 1.0
-"""The longest time that a scrape waits for the store. Metrics matter most when something is hanging."""
 
 
 @route(reads, "metrics")
@@ -33,22 +25,10 @@ async def metrics(call: ToCall) -> Response:
     from api.exposition.node import node_families
     from api.exposition.requests import request_families
 
-    outlooks = await _failover_outlooks(call)
+    overview = await call.api.overviews.of(call.node)  # it does not wait for a store that hangs
     families = [
         *node_families(call.node),
-        *cluster_families(call.node, outlooks),
+        *cluster_families(call.node, overview),
         *request_families(call.api.requests),
     ]
     return Response(render_metrics(families), headers={"content-type": CONTENT_TYPE})
-
-
-async def _failover_outlooks(call: Call) -> tuple[Outlook, ...]:
-    """Return the failover predictions. If the store is unavailable, return none rather than wrong ones."""
-    try:
-        holding = await wait_for(read_recovery_blockers(call.node), _STORE_SECONDS)
-    except asyncio.TimeoutError:
-        return ()
-    if holding.store_error:
-        return ()
-    scenarios = await call.api.outlooks.predict_all(call.topology, call.settings)
-    return tuple(build_outlook(scenario, call.settings, holding) for scenario in scenarios)

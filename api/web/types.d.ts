@@ -22,9 +22,11 @@ type Outcome = 'safe' | 'loss' | 'none';
 
 interface Successor { Outcome: Outcome; InstanceKey: InstanceKey; Name: string; Seconds: number | null; Loss: string; Reason: string }
 
+interface Finding { Code: string; Severity: 'critical' | 'warning' | 'info'; InstanceKey: InstanceKey; Reason: string; Detail: string; Remedy: string }
+
 interface ClusterState {
   ClusterName: string; ClusterAlias: string; ClusterId: string; State: string; Tone: Tone; Rank: number; Sentence: string;
-  MasterKey: InstanceKey; MasterName: string; IsMasterReachable: boolean; CountInstances: number; CountFindings: number;
+  MasterKey: InstanceKey; MasterName: string; IsMasterReachable: boolean; CountInstances: number; CountFindings: number; Findings: Finding[];
   LagSeconds: number | null; LagTrend: (number | null)[];
   Protection: { Kind: string; Word: string; Detail: string; Sentence: string };
   Successor: Successor; CandidateKey: InstanceKey; CandidateName: string; IsBlocked: boolean; HeldBackBy?: string; RecoveriesOff?: string; RecoveriesOffDetail?: string; RecoveryUID: string; Flavor: string; Versions: string[];

@@ -3,9 +3,11 @@
 #   rule_files: [orchestray.rules.yml]
 #   scrape_configs:
 #     - job_name: orchestray
+#       honor_labels: true  # or a target's own cluster label would replace ours
 #       static_configs: [{targets: ["orc-1:3000", "orc-2:3000", "orc-3:3000"]}]
 #
 # All nodes report on all clusters, so alerts about clusters use the worst value that any node reports.
+# They select on the severity of orchestray_finding, so a new kind of finding needs no new rule.
 groups:
   - name: orchestray
     rules:
@@ -37,30 +39,45 @@ groups:
           description: "They are in Details.Warnings of /api/health there, each with what to do."
 
       - alert: MySQLClusterNotWritable
-        expr: max by (job, cluster) (orchestray_cluster_writable) == 0
+        expr: >-
+          max by (job, cluster) (orchestray_cluster_writable) == 0
+          and on (job, cluster) orchestray_finding{severity="critical"}
         for: 30s
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.cluster }} takes no writes"
-          description: "Its master is unreachable, read-only or offline. /api/replication-analysis has the reasons."
+          description: &show "`orchestray show {{ $labels.cluster }}` prints the reason and the remedy."
 
       - alert: MySQLProblem
-        expr: max by (job, code, cluster) (orchestray_problems{code!~".*StructureWarning"}) > 0
-        for: 1m
+        expr: >-
+          max by (job, cluster, code, server, meaning)
+          (orchestray_finding{severity="critical", code!="UnprotectedMasterStructureWarning"})
+        for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.code }} in {{ $labels.cluster }}"
-          description: "It is not being recovered, or the recovery fails. /api/replication-analysis has the reasons."
+          summary: &finding "{{ $labels.cluster }}, {{ $labels.server }}: {{ $labels.meaning }}"
+          description: *show
 
       - alert: MySQLMasterUnprotected
-        expr: max by (job, cluster) (orchestray_problems{code="UnprotectedMasterStructureWarning"}) > 0
+        expr: max by (job, cluster) (orchestray_finding{code="UnprotectedMasterStructureWarning"})
         labels:
           severity: critical
         annotations:
           summary: "The master of {{ $labels.cluster }} commits without a replica"
-          description: "Automatic failover is off until a replica has caught up. Start, fix or rebuild one."
+          description: *show
+
+      - alert: MySQLWarning
+        expr: >-
+          max by (job, cluster, code, server, meaning)
+          (orchestray_finding{severity="warning", code!~"(ReplicaLagging|FailoverHeldBack)StructureWarning"})
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: *finding
+          description: *show
 
       - alert: MySQLRecovered
         expr: max by (job, type, result) (orchestray_recoveries_unacknowledged) > 0
@@ -68,22 +85,26 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} recoveries of {{ $labels.type }}, result {{ $labels.result }}, wait for you"
-          description: "Look at them in /api/audit-recovery, bring the old master back, and acknowledge them."
+          description: "`orchestray show` lists the clusters. Review each recovery, and acknowledge it."
 
       - alert: MySQLNotProtected
-        expr: max by (job, cluster, reason) (orchestray_recovery_held_back{reason!~"filter|replicas"}) > 0
+        expr: >-
+          max by (job, cluster, reason) (orchestray_recovery_held_back)
+          and on (job, cluster) orchestray_finding{code="FailoverHeldBackStructureWarning"}
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "The master of {{ $labels.cluster }} would not be replaced now"
-          description: "Reason: {{ $labels.reason }}. `orchestray rehearse {{ $labels.cluster }}` has the details."
+          summary: "The master of {{ $labels.cluster }} would not be replaced now (reason: {{ $labels.reason }})"
+          description: *show
 
       - alert: MySQLReplicationLag
-        expr: max by (job, cluster) (orchestray_replication_lag_seconds) > 60
+        expr: >-
+          max by (job, cluster) (orchestray_replication_lag_seconds)
+          and on (job, cluster) orchestray_finding{code="ReplicaLaggingStructureWarning"}
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "A replica of {{ $labels.cluster }} is {{ $value }} s behind"
-          description: "A failover waits for it if it is promoted."
+          description: *show

@@ -2,7 +2,8 @@
 
 The analysis codes are orchestrator's, but the timing differs. Facts are computed once per server (`facts`)
 and matched against tables of problems (`problems`, `structure`). `evidence` then decides whether a finding is
-actionable. This package does not connect to servers, read a clock or plan a recovery.
+actionable. `verdict` adds what starts no recovery, and decides what operators are told. This package does not
+connect to servers, read a clock or plan a recovery.
 """
 
 from __future__ import annotations

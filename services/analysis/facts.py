@@ -12,10 +12,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from services.analysis.policy import AnalysisPolicy
-from services.model.channel import NETWORK_ERRNOS
+from services.model.channel import NETWORK_ERRNOS, OFFLINE_ERRNOS
 from services.model.commit_wait import CommitWait
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.versions import Version
+from services.planning.fitness import is_offline
 
 __all__ = ["Facts", "collect_facts", "has_just_started", "is_lagging", "receiver_in_network_error"]
 
@@ -125,6 +126,13 @@ class Facts:
     @property
     def is_reachable_intermediate(self) -> bool:
         return not self.is_master and self.is_valid
+
+    @property
+    def locks_out_replicas(self) -> bool:
+        """Whether ``offline_mode`` explains missing semi-sync replicas. No client can be waiting then."""
+        return is_offline(self.instance) and (
+            not self.count_replicating or any(peer.last_io_errno in OFFLINE_ERRNOS for peer in self.replicas)
+        )
 
     @property
     def all_valid(self) -> bool:

@@ -37,9 +37,10 @@ from services.model.rejoin_state import rebuild_advice, rejoin_advice
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
+from services.planning.compatibility import why_settings_incompatible
 from services.planning.fitness import closed_warning
 
-__all__ = ["collect_warnings", "second_writer_warning"]
+__all__ = ["collect_warnings", "deposed_master_advice", "second_writer_warning", "writable_replica_warning"]
 
 
 def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> dict[AnalysisCode, str]:
@@ -65,9 +66,11 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         AnalysisCode.GROUP_MEMBER_OFFLINE: offline_member_warning(instance, topology) if is_live else "",
         AnalysisCode.EXTERNAL_SOURCE: undeclared
         or (external_channel_warning(facts, policy) if is_master or instance.in_group else ""),
-        AnalysisCode.WRITABLE_REPLICA: ""
-        if undeclared
-        else _writable_replica_warning(instance, topology, policy),
+        AnalysisCode.WRITABLE_REPLICA: writable_replica_warning(instance, topology)
+        if not (undeclared or instance.read_only or instance.is_downtimed)
+        and cluster is not None
+        and policy.recovers_master(cluster.name, cluster.alias)
+        else "",
         AnalysisCode.DEPOSED_MASTER: deposed,
         AnalysisCode.DUPLICATE_SERVER_ID: duplicate_server_id_warning(facts) if is_live else "",
         AnalysisCode.LOST_REPLICA: (
@@ -141,13 +144,10 @@ def _privilege_warning(instance: Instance, topology: Topology, policy: AnalysisP
     return f"failover may fail on {instance.key}: the account lacks {instance.lacking_privileges}"
 
 
-def _writable_replica_warning(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> str:
-    """Warn about a writable replica, such as a restarted former master, if automatic failover is enabled."""
+def writable_replica_warning(instance: Instance, topology: Topology) -> str:
+    """Warn about a writable replica, such as a restarted former master."""
     is_ordinary = instance.is_replica and not instance.is_co_master and not instance.is_group_member
-    if instance.read_only or not is_ordinary or instance.is_downtimed or not instance.is_last_check_valid:
-        return ""
-    cluster = topology.cluster_of(instance.key)
-    if cluster is None or not policy.recovers_master(cluster.name, cluster.alias):
+    if instance.read_only or not is_ordinary or not instance.is_last_check_valid:
         return ""
     if instance.master_key.is_detached and instance.cluster_record.master == instance.key:
         return (  # setting it read-only would stop the cluster's writes
@@ -175,13 +175,19 @@ def _deposed_master_warning(instance: Instance, topology: Topology, policy: Anal
     cluster = topology.cluster_of(master.key)
     if not is_needed and not (cluster and policy.reports_deposed(cluster.name, cluster.alias)):
         return ""
+    return deposed_master_advice(instance, master, topology, policy)
+
+
+def deposed_master_advice(
+    instance: Instance, master: Instance, topology: Topology, policy: AnalysisPolicy
+) -> str:
     is_in_doubt = master.read_only and (not is_master_in_service(master) or describe_data_loss(master, ()))
     if (is_in_doubt or was_never_polled(master)) and instance.downtime_reason != REBUILDING:
         return f"{instance.key} is deposed, and can rejoin once its cluster has a writable master"
     rebuild = rebuild_advice(instance)
-    return rejoin_advice(instance, master).replace(
-        rebuild, rebuild + rebuild_prerequisite(instance, master, topology)
-    )
+    return rejoin_advice(
+        instance, master, why_settings_incompatible(instance, master, policy.replication)
+    ).replace(rebuild, rebuild + rebuild_prerequisite(instance, master, topology))
 
 
 def second_writer_warning(master: Instance, topology: Topology) -> str:

@@ -56,6 +56,11 @@ def _poll_order(findings: Iterable[ReplicationAnalysis], topology: Topology) -> 
     )
 
 
+def _own_gtids(state: str, server_id: int) -> list[str]:
+    """Return the entries of a MariaDB GTID state that the server wrote. A new one on a replica is errant."""
+    return [entry for entry in state.split(",") if f"-{server_id}-" in entry]
+
+
 class LiveAnalysis:
     """Caches the findings per cluster. ``clusters`` logs those whose findings or state may have changed."""
 
@@ -199,11 +204,13 @@ class LiveAnalysis:
     def _has_same_findings(self, old: Instance, new: Instance) -> bool:
         return _has_same_state(old, new) and self._thresholds(old) == self._thresholds(new)
 
-    def _thresholds(self, instance: Instance) -> tuple[bool, ...]:
+    def _thresholds(self, instance: Instance) -> tuple[object, ...]:
         """Return all that the volatile fields contribute to a server's findings."""
         return (
             bool(instance.seen_at),
             is_lagging(instance, self._policy),
             instance.binlog_coordinates_stale_seconds > self._policy.locked_semi_sync_seconds,
             has_just_started(instance),
+            (instance.effective_lag or 0) > self._policy.reasonable_replication_lag_seconds,
+            _own_gtids(instance.gtid_binlog_state, instance.server_id) if instance.is_replica else [],
         )

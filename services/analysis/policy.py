@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from services.model.addresses import match_nothing
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.keys import InstanceKey
+from services.planning.compatibility import ReplicationPolicy
 
 __all__ = ["AnalysisPolicy"]
 
@@ -37,6 +38,8 @@ class AnalysisPolicy:
     """Returns the user for which the configuration has a password on a server."""
     ignores_hostname: Callable[[str], bool] = match_nothing
     """Returns whether findings about the given host are ignored (``RecoveryIgnoreHostnameFilters``)."""
+    ignores_problems: Callable[[InstanceKey], bool] = match_nothing
+    """Returns whether a replica's own trouble is not reported (``ProblemIgnoreHostnameFilters``)."""
     recovers_master: Callable[[str, str], bool] = match_nothing
     """Returns whether the cluster with the given name and alias has automatic master recovery."""
     recovers_intermediate_master: Callable[[str, str], bool] = match_nothing
@@ -45,6 +48,7 @@ class AnalysisPolicy:
     returns_replicas: bool = False
     """Whether any cluster automatically re-points replicas that missed a failover (``RejoinPolicy``)."""
     durability: Callable[[str, str], DurabilityPolicy] = _unmanaged_policy
+    replication: ReplicationPolicy = field(default_factory=ReplicationPolicy)
     processing_node_hostname: str = ""
     processing_node_token: str = ""
 

@@ -51,7 +51,8 @@ def _is_semi_sync_master(f: Facts) -> bool:
 
 
 def _too_few_semi_sync_clients(f: Facts) -> bool:
-    return _is_semi_sync_master(f) and 0 < f.instance.required_ack_count > f.instance.semi_sync_master_clients
+    is_short = 0 < f.instance.required_ack_count > f.instance.semi_sync_master_clients
+    return _is_semi_sync_master(f) and is_short and not f.locks_out_replicas
 
 
 def _too_many_semi_sync_clients(f: Facts) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime, timezone
 
+from services.analysis.catalog import Severity, severity_of
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.evidence import evaluate_evidence, format_obstacle
 from services.analysis.facts import Facts, collect_facts
@@ -16,7 +17,7 @@ from services.analysis.outages import outage_advice
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, match_problem
 from services.analysis.restored_masters import with_write_gate
-from services.analysis.severity import Severity, severity_of
+from services.analysis.stranded_servers import former_master_warning, master_of
 from services.analysis.structure import advice_for, structure_problems_of
 from services.cluster_record.record import Place, WriteState
 from services.model.coordinates import BinlogCoordinates
@@ -36,11 +37,6 @@ __all__ = [
     "sort_findings",
 ]
 
-_SEMI_SYNC_CODES = (
-    AnalysisCode.SEMI_SYNC_NOT_LOSSLESS,
-    AnalysisCode.UNPROTECTED_MASTER,
-    AnalysisCode.DURABILITY_POLICY_NOT_MET,
-)
 _REBUILD_CODES = (AnalysisCode.DEPOSED_MASTER, AnalysisCode.LOST_REPLICA)
 _NO_DISPUTES: Mapping[InstanceKey, tuple[str, ...]] = {}
 
@@ -130,8 +126,10 @@ class ReplicationAnalysis(Value, frozen=True, kw_only=True):
     is_detected: bool
     """Whether a failure detection is recorded and the detection hooks are run."""
     recovery: RecoveryKind
-    semi_sync_gap: str = ""
-    """A description of the semi-sync settings that let a failover lose committed writes, or ""."""
+    evidence: tuple[str, ...] = ()
+    """The part of ``reasons`` that describes the problem itself."""
+    remedy: str = ""
+    """The part of ``reasons`` that says how to end an outage."""
 
     advice: tuple[tuple[AnalysisCode, str], ...] = ()
     """The cause and the fix of each structure warning."""
@@ -206,6 +204,9 @@ def analyze_instances(
             # During the copy, the server has no source and restarts, so it looks like a failed master.
             problem, structure = NO_PROBLEM, ()
             gaps = {code: text for code, text in gaps.items() if code in _REBUILD_CODES}
+        if problem.code is AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS and _is_replaced(instance, topology):
+            problem, structure = NO_PROBLEM, ()
+            gaps = {AnalysisCode.LOST_REPLICA: former_master_warning(instance)}
         if instance.key in disputed:
             problem = as_disputed(problem, disputed[instance.key])
         if AnalysisCode.DEPOSED_MASTER in gaps:  # a deposed master is meant to be read-only
@@ -213,6 +214,22 @@ def analyze_instances(
         structure = tuple(dict.fromkeys((*structure, *gaps)))
         if problem is not NO_PROBLEM or structure or include_no_problem:
             yield _build_finding(facts, problem, structure, gaps, topology=topology, policy=policy)
+
+
+def _is_replaced(root: Instance, topology: Topology) -> bool:
+    """Return whether a failover has left the server behind, and its cluster has another master."""
+    master = master_of(root, topology) if topology.is_live else None
+    return master is not None and master.cluster_name != root.cluster_name
+
+
+def _severity(
+    server: Instance, codes: tuple[AnalysisCode, ...], cluster: ClusterDetails, topology: Topology
+) -> Severity:
+    """Return the entry's severity. What a failover has left behind matters only if it accepts writes."""
+    if not cluster.is_fragment or not _is_replaced(server, topology):
+        return severity_of(codes)
+    is_writer = server.is_last_check_valid and not server.read_only and not server.is_replica
+    return Severity.CRITICAL if is_writer else Severity.WARNING
 
 
 def _is_unpolled(instance: Instance, topology: Topology) -> bool:
@@ -318,11 +335,12 @@ def _build_finding(
         reasons=(*verdict.reasons, *problem.facts, *dict.fromkeys(texts), *filter(None, [remedy])),
         advice=tuple(advice.items()),
         obstacles=verdict.obstacles,
-        severity=severity_of(problem.code, structure),
+        severity=_severity(instance, (problem.code, *structure), details, topology),
         emergency=problem.emergency,
         is_detected=problem.is_detected and not instance.maintenance,
         recovery=problem.recovery,
-        semi_sync_gap="; ".join(text for code, text in gaps.items() if code in _SEMI_SYNC_CODES),
+        evidence=(*verdict.reasons[: len(verdict.reasons) - len(verdict.obstacles)], *problem.facts),
+        remedy=remedy,
     )
 
 

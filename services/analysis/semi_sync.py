@@ -77,7 +77,8 @@ def blocked_commits_warning(facts: Facts, policy: DurabilityPolicy) -> str:
     if not facts.is_valid:
         return _cut_off_warning(facts) if is_cut_off(master, policy) else ""
     wanted, clients = master.required_ack_count, _max_connected_clients(facts)
-    return too_few_acks_warning(master.key, wanted, clients) if clients < wanted else ""
+    is_blocked = clients < wanted and not facts.locks_out_replicas
+    return too_few_acks_warning(master.key, wanted, clients) if is_blocked else ""
 
 
 def _cut_off_warning(facts: Facts) -> str:

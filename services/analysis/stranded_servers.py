@@ -12,7 +12,7 @@ from services.cluster_record.lost_data import (
     replicas_with_lost_data,
     transactions_on,
 )
-from services.cluster_record.record import Member, MemberState, Role
+from services.cluster_record.record import MemberState, Role
 from services.cluster_record.reused_gtids import why_cannot_catch_up
 from services.cluster_record.write_gate import WriteReason
 from services.model.binlog_gap import without_unlogged_history
@@ -42,10 +42,13 @@ from services.model.topology.tree import Topology
 
 __all__ = [
     "broken_replicas_advice",
+    "detached_member_advice",
     "detached_members_warning",
+    "former_master_warning",
     "lost_replica_warning",
     "master_of",
     "rebuild_prerequisite",
+    "rejoin_or_rebuild",
 ]
 
 _MAX_NAMES = 3
@@ -58,6 +61,13 @@ def master_of(server: Instance, topology: Topology) -> Instance | None:
         intact = (other for other in topology.clusters if other.id and not other.is_fragment)
         cluster = next((other for other in intact if other.id == server.cluster_id), None)
     return topology.instances.get(cluster.master_key) if cluster is not None else None
+
+
+def former_master_warning(server: Instance) -> str:
+    return (
+        f"the old master {server.key} is down, so its cluster has one replica fewer: start it, and it "
+        f"will be set read-only; if it is gone for good, run `orchestray -c forget -i {server.key}`"
+    )
 
 
 def lost_replica_warning(server: Instance, topology: Topology) -> str:
@@ -77,7 +87,7 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
     if master is None or master.key == server.key or _may_be_replaced(master, topology):
         advice = ""
     else:
-        advice = _rejoin_advice(server, master, topology)
+        advice = rejoin_or_rebuild(server, master, topology)
     lost = f"{server.key} was lost in a failover and serves stale data"
     return (
         f"{lost}; {advice or 'it can rejoin once its cluster has a writable master'}" if is_lost else advice
@@ -102,7 +112,7 @@ def _not_started_warning(replica: Instance, topology: Topology) -> str:
             f"replication is stopped on {replica.key}: fix the error of its SQL thread, then run "
             f"`orchestray -c start-replica -i {replica.key}`"
         )
-    return f"replication has not started on {replica.key}; {_rejoin_advice(replica, master, topology)}"
+    return f"replication has not started on {replica.key}; {rejoin_or_rebuild(replica, master, topology)}"
 
 
 def _skipped_transactions_warning(replica: Instance, topology: Topology) -> str:
@@ -159,7 +169,7 @@ def broken_replicas_advice(facts: Facts, topology: Topology) -> str:
         for replica in facts.replicas
         if replica.is_last_check_valid and (_has_applier_failed(replica) or _is_left_stopped(replica))
     ]
-    return "; ".join(_rejoin_advice(replica, master, topology) for replica in broken[:_MAX_NAMES])
+    return "; ".join(rejoin_or_rebuild(replica, master, topology) for replica in broken[:_MAX_NAMES])
 
 
 def _is_left_stopped(replica: Instance) -> bool:
@@ -188,24 +198,24 @@ def detached_members_warning(facts: Facts, topology: Topology, policy: Durabilit
         if not former.is_last_check_valid or not former.read_only or is_deposed:
             continue
         if not former.is_replica:
-            texts.append(_detached_member_advice(former, member, master, topology))
+            texts.append(detached_member_advice(former, master, topology))
         elif former.is_co_master and not master.read_only and master_of(former, topology) is former:
             reset = f"`orchestray -c reset-replica -i {former.key}`"
             texts.append(f"{former.key} is in a read-only ring outside its cluster: break it with {reset}")
     return "; ".join(texts)
 
 
-def _detached_member_advice(former: Instance, member: Member, master: Instance, topology: Topology) -> str:
-    key = former.key
+def detached_member_advice(former: Instance, master: Instance, topology: Topology) -> str:
+    key, member = former.key, master.cluster_record.member(former.key)
     if former.downtime_reason == REBUILDING:
         return unfinished_rebuild_advice(former) + rebuild_prerequisite(former, master, topology)
-    if not is_recorded_server(former, member, master.cluster_record):
+    if member is None or not is_recorded_server(former, member, master.cluster_record):
         rebuild = rebuild_advice(former, master) + rebuild_prerequisite(former, master, topology)
         return f"the former replica {key} has a new identity; if it is empty, {rebuild}"
-    return f"{key} has no source; {_rejoin_advice(former, master, topology)}"
+    return f"{key} has no source; {rejoin_or_rebuild(former, master, topology)}"
 
 
-def _rejoin_advice(server: Instance, master: Instance, topology: Topology) -> str:
+def rejoin_or_rebuild(server: Instance, master: Instance, topology: Topology) -> str:
     key = server.key
     if why := why_not_comparable(server, master):
         return f"{why}: compare their data, or clone {key} from {master.key}"

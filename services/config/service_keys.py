@@ -338,6 +338,9 @@ class ServiceKeys:
         group="Webhooks",
         own=True,
     )
+    WebhookFindings: bool = key(
+        FLAG, False, "also send each warning and critical finding to the webhooks, except PagerDuty", own=True
+    )
     WebhookSecret: Secret = key(SECRET, NO_SECRET, "secret for signing webhook messages", own=True)
     SlackWebhookURL: Secret = key(SECRET, NO_SECRET, "URL of a Slack incoming webhook", own=True)
     TeamsWebhookURL: Secret = key(SECRET, NO_SECRET, "URL of a Microsoft Teams workflow", own=True)

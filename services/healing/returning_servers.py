@@ -39,12 +39,14 @@ from services.monitoring.cluster_identities import deposed_by_others
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
+from services.planning.compatibility import why_settings_incompatible
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.planning.rejoin.delete_evidence import manual_changes, special_replica_reasons
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.refetch import needs_refetch
 from services.planning.rejoin.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log
+from services.policies.analysis import replication_policy
 from services.policies.polling import login
 from services.recovery.downtimes import end_downtime
 
@@ -210,13 +212,17 @@ class ReturningServers:
     async def _rejoin_or_advise(
         self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
     ) -> bool:
-        policy = self._runner.settings_of(view).RejoinPolicy
+        settings = self._runner.settings_of(view)
+        policy, mismatch = (
+            settings.RejoinPolicy,
+            why_settings_incompatible(server, master, replication_policy(settings)),
+        )
         purged = purged_logs_advice(server, view.instance(server.master_key))
-        advice = purged or rejoin_advice(server, master)
+        advice = purged or rejoin_advice(server, master, mismatch)
         is_comparable = not why_not_comparable(server, master)
         if not purged and server.replication_running and server.cluster_name == master.cluster_name:
             return False  # the server was repaired in the meantime
-        if policy in _AUTOMATIC and is_comparable:
+        if policy in _AUTOMATIC and is_comparable and not mismatch:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
             if master.leftover_source == server.key:  # a rejoin or rebuild would remove that channel
                 pauses = [*pauses, leftover_channel_advice(master)]

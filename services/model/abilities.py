@@ -8,6 +8,7 @@ __all__ = ["Ability", "Feature"]
 class Feature(str, Enum):
     """An optional feature that needs more privileges than a failover does."""
 
+    REJOIN = "rejoin"
     REBUILD = "rebuild"
     CLONE = "clone"
     EVENTS = "events"

@@ -102,6 +102,7 @@ class Channel(Value, frozen=True, kw_only=True):
     last_io_errno: int | None = None
     last_sql_error: str = ""
     last_sql_errno: int | None = None
+    waits_for_disk_space: bool = False
     read_coordinates: BinlogCoordinates = NO_COORDINATES
     exec_coordinates: BinlogCoordinates = NO_COORDINATES
     relaylog_coordinates: BinlogCoordinates = NO_COORDINATES

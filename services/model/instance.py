@@ -139,6 +139,7 @@ class Instance(Value, frozen=True, kw_only=True):
     last_io_errno: int | None = None  # None if unknown (a topology file has only the error text)
     last_sql_error: str = ""
     last_sql_errno: int | None = None
+    waits_for_disk_space: bool = False
     read_coordinates: BinlogCoordinates = NO_COORDINATES
     exec_coordinates: BinlogCoordinates = NO_COORDINATES
     relaylog_coordinates: BinlogCoordinates = NO_COORDINATES
@@ -207,6 +208,7 @@ class Instance(Value, frozen=True, kw_only=True):
     """The GRANT statement that adds the missing privileges."""
     missing_feature_privileges: tuple[tuple[Feature, str], ...] = ()
     """The privileges that the account lacks for each optional feature, whether or not that is enabled."""
+    lacks_clone_plugin: bool = False
 
     refused_connections: int = 0
     """The number of connections refused since startup because the connection limit was reached."""
@@ -262,6 +264,7 @@ class Instance(Value, frozen=True, kw_only=True):
     maintenance: str = ""  # the owner and reason of an active maintenance
     holds_backend: bool = False  # the server hosts this node's store
     has_incomplete_copy: bool = False  # tagged INCOMPLETE_COPY
+    has_skipped_transaction: bool = False  # tagged SKIPPED_TRANSACTION
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD
@@ -292,6 +295,12 @@ class Instance(Value, frozen=True, kw_only=True):
             and self.master_key.port != 0
             and (bool(self.read_coordinates.log_file) or self.using_oracle_gtid or self.using_mariadb_gtid)
         )
+
+    @property
+    def effective_lag(self) -> int | None:
+        """Return the replication lag in seconds beyond the configured delay, or None if it is unknown."""
+        lag = self.replication_lag_seconds
+        return None if lag is None else max(0, lag - self.sql_delay_seconds)
 
     @property
     def needs_channel_name(self) -> bool:

@@ -79,13 +79,27 @@ def reused_gtids(server: Instance, master: Instance) -> TransactionSet:
 
 def errant_or_extra_gtids(server: Instance, master: Instance | None) -> str:
     """Return a server's errant transactions. If a failover left it behind, compare it with ``master``."""
-    if master is None or master.cluster_name == server.cluster_name or why_not_comparable(server, master):
+    if master is None or why_not_comparable(server, master):
         return server.gtid_errant
+    if master.cluster_name == server.cluster_name:
+        return _own_writes_of_mariadb_replica(server, master) if server.is_mariadb else server.gtid_errant
     try:
         ours, theirs = (parse_gtids(host.executed, mariadb=host.is_mariadb) for host in (server, master))
     except GtidSyntaxError:
         return server.gtid_errant
     return str(ours - theirs)
+
+
+def _own_writes_of_mariadb_replica(replica: Instance, master: Instance) -> str:
+    """Return what the replica wrote and its master lacks. Others' GTIDs may only be newer than its poll."""
+    is_ordinary = replica.is_replica and not (replica.is_co_master or replica.in_group)
+    if not is_ordinary or not master.seen_at or f"-{replica.server_id}-" not in replica.gtid_binlog_state:
+        return ""
+    try:
+        extra = MariadbGtidSet.parse(str(transactions_missing_on_successor(replica, master)))
+    except GtidSyntaxError:
+        return ""
+    return str(extra - extra.without([replica.server_id]))
 
 
 def needs_purged_logs(server: Instance, source: Instance) -> bool:
@@ -175,11 +189,16 @@ def _with_implied(held: TransactionSet, history: TransactionSet) -> TransactionS
     return MariadbGtidSet.reached(str(held), history) if isinstance(history, MariadbGtidSet) else held
 
 
-def rejoin_advice(deposed: Instance, master: Instance) -> str:
-    """Explain to an operator whether the deposed master can replicate from its successor, and what to do."""
+def rejoin_advice(deposed: Instance, master: Instance, mismatch: str = "") -> str:
+    """Explain to an operator whether the deposed master can replicate from its successor, and what to do.
+
+    ``mismatch`` is a difference in version or settings, which rules out both a rejoin and a rebuild.
+    """
     key, new = deposed.key, master.key
     if deposed.downtime_reason == REBUILDING:
         return unfinished_rebuild_advice(deposed)
+    if mismatch:
+        return f"{key} cannot replicate from {new}, because {mismatch}: upgrade or reconfigure {key} first"
     why = why_not_comparable(deposed, master)
     try:
         own = None if why else transactions_missing_on_successor(deposed, master)

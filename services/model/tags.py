@@ -21,6 +21,7 @@ from services.model.records.registrations import InstanceTag
 __all__ = [
     "INCOMPLETE_COPY",
     "NEEDS_ACCEPT_LOSS",
+    "SKIPPED_TRANSACTION",
     "InvalidTagError",
     "TagTerm",
     "matching_servers",
@@ -32,6 +33,8 @@ INCOMPLETE_COPY = "incomplete-copy"
 """The tag of a server that may lack data after a rebuild. The server is never promoted or used as a donor."""
 NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
 """The tag of a server whose rebuild was last refused because CLONE would leave tables empty."""
+SKIPPED_TRANSACTION = "differs-from-master"
+"""The tag of a replica that has skipped a transaction. It is no donor, and the last to be promoted."""
 _NEGATION_PREFIXES = ("~", "!")
 
 

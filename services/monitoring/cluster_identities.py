@@ -118,11 +118,13 @@ class ClusterIdentities:
         """Apply the records unless they predate a promotion. If ``report`` is set, announce promotions."""
         if stored.promotions != self._promotions:
             return
-        before, self._deposed = self.deposed_keys, (*stored.deposed, *self._still_assumed(stored))
+        before = _replaced(self._deposed, self._records.values())
+        self._deposed = (*stored.deposed, *self._still_assumed(stored))
         known = self._records if self.acts else {}  # the leader deletes explicitly; others mirror the store
         self._records = {**known, **{record.id: record for record in stored.records}}
         if not self.acts:
-            fresh = [deposed for deposed in stored.deposed if deposed.key not in before]
+            replaced = _replaced(stored.deposed, stored.records) - before
+            fresh = [deposed for deposed in stored.deposed if deposed.key in replaced]
             self._apply_promotions(fresh)
             self._report_promotions(fresh if report else ())
         self._publish()
@@ -507,3 +509,9 @@ class ClusterIdentities:
             for record in self._records.values()
             if record.id not in superseded
         )
+
+
+def _replaced(deposed: Iterable[DeposedMaster], records: Iterable[StoredCluster]) -> set[InstanceKey]:
+    """Return the deposed masters whose successor is known. A promotion can fall between the two reads."""
+    masters = {(record.id, record.master_key) for record in records}
+    return {entry.key for entry in deposed if (entry.cluster_id, entry.key) not in masters}

@@ -45,6 +45,8 @@ class CurrentRegistrations:
     """Servers whose data copy is incomplete."""
     unclonable: frozenset[InstanceKey] = frozenset()
     """Servers on which CLONE would leave tables empty."""
+    differing: frozenset[InstanceKey] = frozenset()
+    """Servers that have skipped a transaction."""
     backends: frozenset[InstanceKey] = frozenset()
     """The server that hosts the store, if it is monitored."""
 
@@ -67,7 +69,8 @@ class CurrentRegistrations:
         records = self._durability_of_masters(inventory)
         incomplete, unclonable = set(map(resolve, self.incomplete)), set(map(resolve, self.unclonable))
         keys = {*incomplete, *unclonable, *records, *rules, *downtimes, *maintenances, *inventory.registered}
-        keys |= self.backends
+        differing = set(map(resolve, self.differing))
+        keys |= self.backends | differing
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -79,6 +82,7 @@ class CurrentRegistrations:
                 "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
                 "holds_backend": key in self.backends,
                 "has_incomplete_copy": key in incomplete,
+                "has_skipped_transaction": key in differing,
                 "needs_accept_loss": key in unclonable,
                 "unresolved_hostname": names.get(key.hostname, ""),
                 "durability": records.get(key, NO_RECORD),

@@ -13,7 +13,7 @@ from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, ReportEvent
-from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS
+from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, SKIPPED_TRANSACTION
 from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
 from services.monitoring.cluster_record_sync import ClusterRecordSync
@@ -190,12 +190,13 @@ class StoreSync:
         await self._store_seeds()
         store = self._store
         self._detect_replaced_store(await store.database.writes())
-        clusters, registrations, durability, incomplete, unclonable = await asyncio.gather(
+        clusters, registrations, durability, incomplete, unclonable, differing = await asyncio.gather(
             self.clusters.read(),
             CurrentRegistrations.read(store.registrations, utc_now()),
             store.durability.load(),
             store.tags.keys_with(INCOMPLETE_COPY),
             store.tags.keys_with(NEEDS_ACCEPT_LOSS),
+            store.tags.keys_with(SKIPPED_TRANSACTION),
         )
         watched = () if self._in_raft else self._inventory.instances.values()
         registrations = replace(
@@ -203,6 +204,7 @@ class StoreSync:
             durability=durability,
             incomplete=incomplete,
             unclonable=unclonable,
+            differing=differing,
             backends=store.database.watched_among(watched),
         )
         if self.acts:

@@ -68,7 +68,14 @@ _UNUSED_COLUMNS = frozenset(
         "Source_last_event_time", "Replica_last_event_time", "Source_Replica_time_diff",
     }
 )  # fmt: skip
-"""The columns that change in normal operation, and that no field of a channel depends on."""
+"""The columns that change in normal operation, and that matter only if they report a full disk."""
+_THREAD_STATE_COLUMNS = (
+    "Replica_IO_State",
+    "Slave_IO_State",
+    "Replica_SQL_Running_State",
+    "Slave_SQL_Running_State",
+)
+_DISK_FULL_STATES = frozenset({"Waiting for disk space", "Waiting for someone to free space"})
 _BLANK = Instance(key=NO_KEY)
 _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
 """The values to which the replication fields are reset when a server has no channel."""
@@ -93,6 +100,8 @@ def progress_fields(instance: Instance, before: Sequence[Row], rows: Sequence[Ro
     state, names, progress = _split_columns(tuple(row))
     if channel.master_key is not instance.master_key or state(row) != state(before[0]):
         return None
+    if _waits_for_disk_space(row) != channel.waits_for_disk_space:
+        return None
     fields = _positions(dict(zip(names, progress(row), strict=True)))
     fields["channels"] = (structs.replace(channel, **fields),)
     fields["replication_lag_seconds"] = fields["seconds_behind_master"]
@@ -109,6 +118,11 @@ def _split_columns(columns: tuple[str, ...]) -> tuple[_Getter, tuple[str, ...], 
     progress = {name: own for name, own in own_names.items() if name in _PROGRESS_COLUMNS}
     state = (own for name, own in own_names.items() if name not in _PROGRESS_COLUMNS | _UNUSED_COLUMNS)
     return itemgetter(*state), tuple(progress), itemgetter(*progress.values())
+
+
+def _waits_for_disk_space(row: Row) -> bool:
+    """Return whether a thread is blocked by a full disk. It then has no error, and counts as running."""
+    return not _DISK_FULL_STATES.isdisjoint(map(row.get, _THREAD_STATE_COLUMNS))
 
 
 def _positions(row: Row) -> dict[str, Any]:
@@ -158,6 +172,7 @@ def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
         last_io_errno=int(row["Last_IO_Errno"]),
         last_sql_error=text(row["Last_SQL_Error"]),
         last_sql_errno=int(row["Last_SQL_Errno"]),
+        waits_for_disk_space=_waits_for_disk_space(row),
         using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",
         using_mariadb_gtid=str(row.get("Using_Gtid", "No")) != "No",
         has_replication_filters=bool(filters),

@@ -34,7 +34,7 @@ from services.mysql.instance_from_rows import (
     apply_variables,
     variable_fields,
 )
-from services.mysql.poll_queries import NEWER_SOURCE, STRICT_MODE, Topic
+from services.mysql.poll_queries import CLONE_VARIABLE, NEWER_SOURCE, STRICT_MODE, Topic
 from services.mysql.privileges import is_granted, missing_feature_privileges, missing_privileges
 
 __all__ = [
@@ -316,6 +316,7 @@ def _privilege_fields(version: str, answers: Answers, policy: DiscoveryPolicy) -
         "replication_credentials_available": policy.has_credentials or kept,
         "lacking_privileges": "; ".join(filter(None, lacking)),
         "missing_grant": missing.statement if missing else "",
+        "lacks_clone_plugin": CLONE_VARIABLE not in named_values(answers.get(Topic.PLUGINS, [])),
         "missing_feature_privileges": missing_feature_privileges(version, answers.get(Topic.GRANTS, [])),
     }
 

@@ -12,6 +12,7 @@ from services.mysql.dialect import Dialect
 from services.mysql.privileges import SHOW_GRANTS
 
 __all__ = [
+    "CLONE_VARIABLE",
     "CLOSING_SETTINGS_QUERY",
     "GALERA_PROVIDER",
     "GALERA_QUERIES",
@@ -32,11 +33,13 @@ __all__ = [
 STRICT_MODE = "pxc_strict_mode"
 """A Percona XtraDB Cluster variable. ENFORCING prohibits GET_LOCK; MASTER is the same but allows it."""
 NEWER_SOURCE = "replica_allow_higher_version_source"
+CLONE_VARIABLE = "clone_enable_compression"
+"""It exists only while the clone plugin is loaded."""
 SEMI_SYNC_VARIABLES = r"SHOW GLOBAL VARIABLES LIKE 'rpl\_semi\_sync\_%'"
 _PLUGIN_VARIABLES = (
     r"SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl\_semi\_sync\_%' OR Variable_name IN "
     f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}', "
-    f"'{NEWER_SOURCE}')"
+    f"'{NEWER_SOURCE}', '{CLONE_VARIABLE}')"
 )
 _MASTER_SETTINGS = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES}"
 """Unlike a SELECT, it does not fail on a version that lacks one of the variables."""

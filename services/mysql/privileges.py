@@ -103,6 +103,9 @@ MARIADB_PRIVILEGES: tuple[Privilege, ...] = (
 _ALL = "ALL PRIVILEGES"
 _SEE_TABLES = ("SHOW VIEW", "SELECT", "REFERENCES")
 _GLOBAL = re.compile(r"^GRANT (.+) ON \*\.\* TO ", re.DOTALL)
+_READS_CHANNELS = re.compile(
+    r"GRANT (.+, )?(SELECT|ALL PRIVILEGES)(, .+)? ON (\*\.\*|.mysql.\.(\*|.slave_master_info.)) TO "
+)
 _ACCOUNT = re.compile(r""" TO ([`'"][^`'"]*[`'"]@[`'"][^`'"]*[`'"])""")
 _ROLE = re.compile(r"^GRANT [`'\"]")
 _REFUSAL = re.compile(r"\(at least one of\) the (.+?) privilege\(s\)")
@@ -205,6 +208,8 @@ def missing_feature_privileges(
     if not is_mariadb and numbers >= (8, 0, 17):
         needed += [(Feature.CLONE, "CLONE_ADMIN"), (Feature.CLONE, "BACKUP_ADMIN")]
     missing = () if _ALL in granted else tuple(need for need in needed if need[1] not in granted)
+    if not is_mariadb and not any(map(_READS_CHANNELS.match, _grant_texts(grants))):
+        missing += ((Feature.REJOIN, "SELECT"),)
     # A partial revoke hides tables despite SHOW VIEW, so granting it would not help.
     lacks_view = granted.isdisjoint({*_SEE_TABLES, _ALL})
     return ((Feature.REBUILD, "SHOW VIEW"), *missing) if lacks_view else missing

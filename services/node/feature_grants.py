@@ -55,5 +55,7 @@ def _unmet_needs(server: Instance, settings: Settings) -> Iterator[tuple[str, st
             if names := [name for feature, name in server.missing_feature_privileges if feature in features]:
                 yield problem, f"{', '.join(names)} ON *.*"
     needs_account = settings.RejoinPolicy in _REJOINING and server.is_replica and not server.is_mariadb
-    if needs_account and not server.replication_credentials_available:
+    # The account is read rarely, so a server that has just become a replica seems to have none.
+    is_denied = any(feature is Feature.REJOIN for feature, _ in server.missing_feature_privileges)
+    if needs_account and is_denied and not server.replication_credentials_available:
         yield "RejoinPolicy: rejoins may be refused", "SELECT ON mysql.slave_master_info"

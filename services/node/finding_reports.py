@@ -1,4 +1,4 @@
-"""Reports problems to the Leader for recovery, and to operators as events."""
+"""Reports problems to the Leader for recovery."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping
 from typing import Any
 
-from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
+from services.analysis import AnalysisPolicy, ReplicationAnalysis
 from services.analysis.excluded_clusters import excluded_clusters_warning
 from services.changes.cluster_view import ClusterView
 from services.cluster_record.updates import stray_members
 from services.model.durability_policy import is_pending_writable
-from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.records.recoveries import ReportEvent
@@ -35,47 +34,7 @@ _MANY_CLUSTERS = 30
 _REMIND_REFUSED_SECONDS = 3.9  # among that many clusters, for a failure that the Leader has declined
 _IDLE_REMINDERS_PER_SECOND = 5  # for all clusters together
 _VIEWS_PER_TURN = 4  # further clusters are reported later, unless they can be recovered
-_NO_PROBLEM = "NoProblem"
-_GAP_SECONDS = 3.0
 _UNCOVERED_SECONDS = 10.0
-_LOSSLESS = "lossless"
-_UNREPORTED_CODES = frozenset({"FirstTierReplicaFailingToConnectToMaster", "LockedSemiSyncMasterHypothesis"})
-"""Codes that produce no event, because they are unconfirmed or the master's code is more precise."""
-_WHILE_CONNECTING = frozenset({"MasterSingleReplicaNotReplicating", "AllMasterReplicasNotReplicating"})
-"""Codes that a new master has briefly, until its replicas have connected."""
-_CONNECTING_SECONDS = 1.0
-
-
-class Debouncer:
-    """Debounces a text per server: a change is reported only after it has been stable for ``seconds``."""
-
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
-        self._reported: dict[InstanceKey, str] = {}
-        self._since: dict[InstanceKey, tuple[str, float]] = {}
-
-    def changed(self, key: InstanceKey, text: str, now: float) -> str | None:
-        """Return the text if it is new and has been stable long enough to report, otherwise None."""
-        if text == self._reported.get(key, ""):
-            self._since.pop(key, None)
-            return None
-        since = self._since.get(key)
-        if since is None or since[0] != text:
-            self._since[key] = text, now
-            return None
-        if now - since[1] < self._seconds:
-            return None
-        del self._since[key]
-        self._reported[key] = text
-        return text
-
-    def reported(self, key: InstanceKey) -> str:
-        return self._reported.get(key, "")
-
-    def waits(self, key: InstanceKey) -> bool:
-        """Return whether a change is still pending, in which case ``changed`` must be called again."""
-        return key in self._since
-
 
 _Urgent = tuple[tuple[InstanceKey, str], ...]
 
@@ -102,11 +61,7 @@ class Findings:
         self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: time and content of last report
         self._urgent_since: dict[str, float] = {}
         self._remind_at: dict[str, float] = {}
-        self._codes: dict[InstanceKey, str] = {}
-        self._semi_sync = Debouncer(_GAP_SECONDS)
-        self._blocked = Debouncer(_GAP_SECONDS)
-        self._waiting: set[str] = set()  # clusters with a change that has not lasted long enough yet
-        self._connecting_since: dict[InstanceKey, float] = {}
+        self._waiting: set[str] = set()  # clusters that must be reported with the next analysis
         self._reported = -1  # last reported position in the inventory's log of findings
         self._uncovered_at: float | None = None  # when to report excluded clusters; 0.0 once reported
 
@@ -169,12 +124,7 @@ class Findings:
     ) -> bool:
         """Report a cluster's problems, and return whether its view was sent to the Leader."""
         self._waiting.discard(cluster.name)
-        self._report_codes(cluster, problems, now)
         master = topology.instances.get(cluster.master_key)
-        master_finding = next((f for f in problems if f.analyzed_instance_key == cluster.master_key), None)
-        is_managed = inventory.policy.analysis.durability(cluster.name, cluster.alias).is_managed
-        self._report_semi_sync(cluster, master, master_finding, is_managed=is_managed)
-        self._report_blocked_commits(cluster, master_finding, now)
         urgent: _Urgent = tuple(
             (f.analyzed_instance_key, f.analysis) for f in problems if f.actionable or f.is_detected
         )
@@ -224,81 +174,6 @@ class Findings:
             message = excluded_clusters_warning(topology, policy)
             if message:
                 self._event("analysis", message, NO_KEY, "")
-
-    def _report_codes(self, cluster: Cluster, problems: tuple[ReplicationAnalysis, ...], now: float) -> None:
-        """Emit an event when a server's analysis code changes. Ignore the reasons, which vary by check."""
-        findings = {finding.analyzed_instance_key: finding for finding in problems}
-        for key in cluster.instance_keys:
-            finding = findings.get(key)
-            code = finding.analysis if finding is not None else _NO_PROBLEM
-            if code not in _WHILE_CONNECTING:
-                self._connecting_since.pop(key, None)
-            elif now - self._connecting_since.setdefault(key, now) < _CONNECTING_SECONDS:
-                self._waiting.add(cluster.name)
-                continue
-            if code in _UNREPORTED_CODES or self._codes.get(key, _NO_PROBLEM) == code:
-                continue
-            self._codes[key] = code
-            reasons = f" ({'; '.join(finding.reasons)})" if finding is not None and finding.reasons else ""
-            message = f"{code}: {key}{reasons}"
-            is_replaced = cluster.is_fragment and key == cluster.master_key
-            if is_replaced and code == AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS:
-                message = f"the old master {key} is down; it will be set read-only if it returns"
-            if code == _NO_PROBLEM:
-                gap = finding.semi_sync_gap if finding is not None else ""
-                if finding is not None and finding.is_master and finding.is_read_only:
-                    gap = f"it is read-only{reasons}"
-                message = (
-                    f"{key}: the failure is resolved, but {gap}" if gap else f"{key}: the problem is resolved"
-                )
-                if is_replaced:
-                    message = f"{key} is up again, but has been replaced as the master"
-                elif finding is not None and AnalysisCode.NO_WRITEABLE_MASTER in finding.structure_analysis:
-                    message = f"{key} is reachable, but read-only{reasons}"
-            self._event("analysis", message, key, cluster.name)
-
-    def _report_semi_sync(
-        self,
-        cluster: Cluster,
-        master: Instance | None,
-        finding: ReplicationAnalysis | None,
-        *,
-        is_managed: bool,
-    ) -> None:
-        """Report when the master's semi-sync settings stop being lossless, and when that is fixed."""
-        if master is None or not master.is_last_check_valid:
-            return
-        gap = finding.semi_sync_gap if finding is not None else ""
-        if not gap and master.semi_sync_master_enabled and not master.semi_sync_unbroken:
-            return  # semi-sync is not lossless until the replicas have caught up
-        state = gap or (_LOSSLESS if master.semi_sync_master_enabled else "")
-        before = self._semi_sync.reported(master.key)
-        if self._semi_sync.changed(master.key, state, time.monotonic()) is None:
-            if self._semi_sync.waits(master.key):
-                self._waiting.add(cluster.name)
-            return
-        code = AnalysisCode.DURABILITY_POLICY_NOT_MET if is_managed else AnalysisCode.SEMI_SYNC_NOT_LOSSLESS
-        message = f"{code}: {gap}"
-        if not gap:
-            now = (
-                f"{_LOSSLESS} {'now' if is_managed else 'again'}"
-                if state
-                else "disabled, but was enabled earlier"
-            )
-            message = f"{master.key}: semi-sync is {now}"
-        if gap or before:
-            self._event("analysis", message, master.key, cluster.name)
-
-    def _report_blocked_commits(
-        self, cluster: Cluster, finding: ReplicationAnalysis | None, now: float
-    ) -> None:
-        """Report a lack of semi-sync replicas. Clients that retry can hide it from the other checks."""
-        code, key = AnalysisCode.COMMITS_BLOCKED, cluster.master_key
-        text = dict(finding.advice).get(code, "") if finding is not None and not cluster.is_fragment else ""
-        if self._blocked.changed(key, text, now):
-            self._event("analysis", f"{code}: {text}", key, cluster.name)
-        elif self._blocked.waits(key):
-            self._waiting.add(cluster.name)
 
     async def _send_to_leader(self, view: ClusterView) -> None:
         with contextlib.suppress(NodeError):

@@ -10,6 +10,7 @@ from services.changes.journal.recovery_record import StepRun
 from services.changes.outage import outage_seconds
 from services.host.times import seconds_between, utc_now
 from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
+from services.planning.operations.kinds import Hooks, kind_of
 from services.store.ended_recoveries import EndedRecovery, ended_recoveries
 from services.store.errors import StoreError
 from services.store.store import Store
@@ -51,7 +52,9 @@ class RecoveryTotals:
         except StoreError:  # reported elsewhere; the next call continues from here
             return
         self._totals.unacknowledged = {
-            (kind, _result_label(success)): number for (kind, success), number in now.unacknowledged.items()
+            (kind, _result_label(success)): number
+            for (kind, success), number in now.unacknowledged.items()
+            if kind_of(kind).hooks is not Hooks.GRACEFUL_TAKEOVER  # whoever asked for it has seen the result
         }
 
     async def _add(self, ended: EndedRecovery) -> None:

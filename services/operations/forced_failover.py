@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
@@ -65,15 +66,16 @@ def rehearse_forced_failover(
     if master is None or view.cluster.is_fragment:
         raise ChangeRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
     policy = replace(policy, designated=request.other, forced=request.force, reopens=True)
-    rehearsal = rehearse(
+    predict = partial(
+        rehearse,
         view.cluster.id,
         master,
         view.replicas_of(request.key),
-        policy,
-        view.instances,
+        cluster=view.instances,
         side_replicas=view.side_replicas,
         strays=view.strays,
     )
+    rehearsal = predict(policy)
     decision = rehearsal.decided
     if isinstance(decision, Refusal):
         raise ChangeRefusedError(str(decision))
@@ -83,13 +85,20 @@ def rehearse_forced_failover(
         for number, step in enumerate(decision.steps, 1)
     )
     lost = (f"{key} is lost: {why}" for key, why in decision.left_out.items())
+    refusal = predict(replace(policy, forced=False)).decided if request.force else None
+    risks = filter(None, (refusal.reason, refusal.loss)) if isinstance(refusal, Refusal) else ()
     plan = Plan(
         name=request.name,
         subject=request.key,
         successor=decision.successor,
         steps=tuple(steps),
         loss=rehearsal.loss.at_least,
-        notes=(f"{request.key} accepts no writes, so it is treated as a dead master", *lost, *decision.notes),
+        notes=(
+            f"{request.key} accepts no writes, so it is treated as a dead master",
+            *(f"at risk: {risk}" for risk in risks),
+            *lost,
+            *decision.notes,
+        ),
     )
     return OperationResult(plan=plan)
 

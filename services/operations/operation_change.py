@@ -22,12 +22,15 @@ from services.integrations.publish.hooks import HookKind
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
+from services.model.records.registrations import InstanceTag
 from services.model.request_errors import NodeError
+from services.model.tags import SKIPPED_TRANSACTION
 from services.operations.progress import request_entry
 from services.operations.takeover_hooks import takeover_hook_context, takeover_hook_result
 from services.planning.operations.kinds import Hooks, OperationKind, kind_of, plan_operation
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan, Refusal
+from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
 from services.policies.operations import operation_policy
 from services.store.recoveries import RecoveryOutcome
@@ -187,6 +190,11 @@ class OperationChange(Change):
                 return self.vetoed(run, str(error))
         for note in self.plan.notes:
             await run.journal.note(note)
+        if any(step.kind is StepKind.SKIP_TRANSACTION for step in self.plan.steps):
+            # The tag comes first, so that no interruption leaves different data unmarked.
+            await self._runner.store.tags.put(
+                InstanceTag(key=self.subject, name=SKIPPED_TRANSACTION, value="")
+            )
         outcome = await OperationRun(run.env, run.lock.stop_reason).run(self.plan, self._servers)
         self.failures = (*self.plan.left_out.items(), *outcome.failures.items())
         return conclusion_of(self._runner.store, run, self.plan, outcome)
@@ -249,7 +257,7 @@ def conclusion_of(store: Store, run: ChangeRun, plan: Plan, outcome: ChangeResul
         refusal="; ".join(errors) if outcome.error else "",
         for_hooks=result,
         afterwards=audit,
-        event="operation",
+        event="debug" if plan.name == Transition.RECORD and not errors else "operation",
     )
 
 

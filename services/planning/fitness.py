@@ -10,7 +10,16 @@ from services.model.instance import Instance
 from services.model.master_settings import MASTER_SETTINGS, Effect, Setting, SettingValues, is_any_closed
 from services.model.versions import Version
 
-__all__ = ["Mismatch", "closed_warning", "drawbacks", "is_closed", "is_offline", "mismatches", "why_closed"]
+__all__ = [
+    "Mismatch",
+    "closed_warning",
+    "drawbacks",
+    "is_closed",
+    "is_last_resort",
+    "is_offline",
+    "mismatches",
+    "why_closed",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +56,11 @@ def _compare(effect: Effect, values: SettingValues, wanted: SettingValues) -> tu
 
 def is_closed(server: Instance) -> bool:
     return is_any_closed(server.master_settings)
+
+
+def is_last_resort(replica: Instance) -> bool:
+    """Return whether the replica is promoted only if no other one has all acknowledged writes."""
+    return replica.has_skipped_transaction or is_closed(replica)
 
 
 def is_offline(server: Instance) -> bool:

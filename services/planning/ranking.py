@@ -16,12 +16,13 @@ from services.model.holdings import empty_set_for
 from services.model.instance import Instance
 from services.model.master_settings import Effect
 from services.model.plurals import pluralize
+from services.model.tags import SKIPPED_TRANSACTION
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
 from services.planning.compatibility import GtidGap, is_older, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, promotion_rule_rank
 from services.planning.failover.candidates import Candidate, StallReason
-from services.planning.fitness import drawbacks, is_closed, mismatches, why_closed
+from services.planning.fitness import drawbacks, is_last_resort, mismatches, why_closed
 from services.planning.plan import RankingEntry
 from services.planning.unlogged_successor import why_logs_needed
 
@@ -74,6 +75,8 @@ class PromotionOption:
                 remarks.append(unlogged)
         if candidate.errant:
             reasons.append(f"has errant transactions {candidate.errant}")
+        if instance.has_skipped_transaction:
+            reasons.append(f"has skipped a transaction (tag {SKIPPED_TRANSACTION})")
         reasons += filter(None, (why_closed(instance), *drawbacks(instance, failed)))
         if _is_out_of_service(instance):
             reasons.append("is downtimed" if instance.is_downtimed else "is under maintenance")
@@ -188,7 +191,7 @@ def _sort_key(
         not is_designated and bool(option.stranded),
         option.abandoned.count,
         not is_designated,
-        is_closed(instance),
+        is_last_resort(instance),
         not instance.log_replica_updates_enabled,
         not candidate.can_apply_relay_log,
         bool(others) and not followers and not candidate.by_position,

@@ -14,13 +14,15 @@ from services.config import EffectiveSettings, Settings, cluster_matches, hostna
 from services.config.filters import cluster_overrides
 from services.config.settings import values_in_use
 from services.config.values import FrozenMap
+from services.model.addresses import endpoint_matches
 from services.model.durability_policy import DurabilityPolicy
 from services.model.keys import InstanceKey
 from services.model.topology.render import RenderPolicy
 from services.model.topology.tree import TreePolicy
+from services.planning.compatibility import ReplicationPolicy
 from services.policies.logins import login
 
-__all__ = ["analysis_policy", "durability_policy", "render_policy", "tree_policy"]
+__all__ = ["analysis_policy", "durability_policy", "render_policy", "replication_policy", "tree_policy"]
 
 
 def render_policy(settings: Settings) -> RenderPolicy:
@@ -50,6 +52,7 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
         # Use partial rather than closures, because policies are sent to other processes.
         configured_user=partial(_configured_user, settings),
         ignores_hostname=partial(hostname_matches, settings.RecoveryIgnoreHostnameFilters),
+        ignores_problems=partial(endpoint_matches, settings.ProblemIgnoreHostnameFilters),
         recovers_master=partial(cluster_matches, settings.RecoverMasterClusterFilters),
         recovers_intermediate_master=partial(
             cluster_matches, settings.RecoverIntermediateMasterClusterFilters
@@ -59,6 +62,7 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
             _durability, durability_policy(cast("EffectiveSettings", settings)), settings.ClusterSettings
         ),
         returns_replicas=bool(values_in_use(settings, "RejoinPolicy") & {"auto", "rebuild"}),
+        replication=replication_policy(cast("EffectiveSettings", settings)),
         processing_node_hostname=hostname,
         processing_node_token=token,
     )
@@ -101,3 +105,11 @@ def durability_policy(settings: EffectiveSettings) -> DurabilityPolicy:
 
 def _configured_user(settings: Settings, key: InstanceKey) -> str:
     return login(settings).account_for(key).user
+
+
+def replication_policy(settings: EffectiveSettings) -> ReplicationPolicy:
+    return ReplicationPolicy(
+        verify_filters=settings.VerifyReplicationFilters,
+        lower_version_allowed=settings.LowerReplicaVersionAllowed,
+        reasonable_maintenance_lag_seconds=settings.ReasonableMaintenanceReplicationLagSeconds,
+    )

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from services.config import EffectiveSettings
 from services.model.keys import InstanceKey
-from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.control_subject import ControlPolicy
 from services.planning.operations.kinds import kind_of
 from services.planning.operations.request import OperationPolicy
 from services.planning.operations.takeover import TakeoverPolicy
+from services.policies.analysis import replication_policy
 from services.policies.recovery import promotion_policy
 
-__all__ = ["operation_policy", "replication_policy"]
+__all__ = ["operation_policy"]
 
 
 def operation_policy(
@@ -28,12 +28,4 @@ def operation_policy(
     control = ControlPolicy(use_super_read_only=settings.UseSuperReadOnly, deposed=deposed)
     return OperationPolicy(
         takeover=takeover, control=control, repairs_read_only=settings.RecoverNonWriteableMaster
-    )
-
-
-def replication_policy(settings: EffectiveSettings) -> ReplicationPolicy:
-    return ReplicationPolicy(
-        verify_filters=settings.VerifyReplicationFilters,
-        lower_version_allowed=settings.LowerReplicaVersionAllowed,
-        reasonable_maintenance_lag_seconds=settings.ReasonableMaintenanceReplicationLagSeconds,
     )

@@ -47,8 +47,6 @@ class PutTag(Request[None]):
 class RemoveTag(Request[tuple[InstanceKey, ...]]):
     """Removes a tag from one server, or from all with NO_KEY. The result lists the servers that had it."""
 
-    affects_topology = False
-
     term: TagTerm
     key: InstanceKey = NO_KEY
 

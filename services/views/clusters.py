@@ -1,4 +1,4 @@
-"""Determines the health of a cluster, with a sentence that explains the problem."""
+"""Words a cluster's verdict as the state and the sentence that the page shows."""
 
 from __future__ import annotations
 
@@ -6,183 +6,153 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from services.analysis import AnalysisCode, RecoveryKind, ReplicationAnalysis
-from services.analysis.severity import Severity
+from services.analysis.catalog import Consequence, Severity
+from services.analysis.finding import Finding
+from services.analysis.verdict import Verdict
 from services.host.times import add_seconds
-from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
-from services.model.topology.tree import Cluster
 from services.views.headline import Health
 from services.views.outcomes import is_failover, is_planned
-from services.views.servers import ServerStatus, StatusContext, effective_lag
+from services.views.servers import TONES, ServerStatus, StatusContext, sentence_of
 from services.views.succession import FailoverPrediction
-from services.views.words import ShortNames, capitalize_first, format_time_of_day, pluralize, shorten_message
+from services.views.words import format_time_of_day, pluralize, shorten_message
 
 __all__ = ["ClusterFacts", "State", "cluster_state", "max_lag"]
 
 _EVIDENCE_WAIT_SECONDS = 5.0
-_BLOCKING = (
-    AnalysisCode.LOCKED_SEMI_SYNC_MASTER,
-    AnalysisCode.MASTER_WITH_STUCK_COMMITS,
-    AnalysisCode.MASTER_CUT_OFF_FROM_REPLICAS,
-)
+_BY_CONSEQUENCE = {
+    Consequence.NO_MASTER: Health.NO_MASTER,
+    Consequence.WRITES_STOPPED: Health.WRITES_BLOCKED,
+    Consequence.WRITES_AT_RISK: Health.WRITES_AT_RISK,
+}
+_BY_CODE = {
+    AnalysisCode.UNREACHABLE_MASTER: Health.UNKNOWN,
+    AnalysisCode.UNREACHABLE_MASTER_WITH_LAGGING_REPLICAS: Health.UNKNOWN,
+    AnalysisCode.DISPUTED_MASTER: Health.UNKNOWN,
+    AnalysisCode.NO_SUCCESSOR: Health.NO_SUCCESSOR,
+    AnalysisCode.REPLICA_LAGGING: Health.LAGGING,
+    AnalysisCode.FAILOVER_HELD_BACK: Health.NO_FAILOVER,
+}
+_AFTER_FAILOVER = (AnalysisCode.LOST_REPLICA, AnalysisCode.DEPOSED_MASTER)
 
 
 @dataclass(frozen=True, slots=True)
 class State:
     health: Health
+    tone: str
     sentence: str = ""
     recovery_uid: str = ""
+
+    @property
+    def rank(self) -> int:
+        """The sort order. Without a finding, a cluster needs no attention, whatever its state is called."""
+        return max(self.health.rank, Health.DOWNTIME.rank) if self.tone == "pause" else self.health.rank
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterFacts:
-    cluster: Cluster
-    servers: Sequence[Instance]
-    """The cluster's servers, including old masters that a failover detached."""
+    verdict: Verdict
     master: Instance | None
+    entry: ReplicationAnalysis | None
+    """The master's entry in the analysis."""
     statuses: Mapping[InstanceKey, ServerStatus]
     succession: FailoverPrediction
     recoveries: Sequence[Recovery]
     """The cluster's running and unacknowledged recoveries, newest first."""
     about: StatusContext
-    name: ShortNames
-
-    @property
-    def finding(self) -> ReplicationAnalysis | None:
-        return self.about.findings.get(self.cluster.master_key)
 
 
 def cluster_state(facts: ClusterFacts) -> State:
-    """Return the most severe state that applies to the cluster."""
-    return next(_applicable_states(facts), State(Health.HEALTHY))
+    """Return the state of the worst finding. Only a recovery, or planned work, is shown in its place."""
+    return next(_applicable_states(facts), State(Health.HEALTHY, "ok"))
 
 
 def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
+    troubles, master = facts.verdict.troubles, facts.master
     yield from _recovering_states(facts)
-    yield from _no_master_states(facts)
-    yield from _unusable_master_states(facts)
-    downtime = list(_downtime_states(facts))
-    if not facts.succession.is_able and not downtime:
-        text = f"If the master died, no replica could be promoted: {facts.succession.reason}."
-        yield State(Health.NO_SUCCESSOR, text)
-    if facts.succession.closed and not downtime:
-        yield State(Health.NO_SUCCESSOR, f"If the master died, its successor {facts.succession.closed}.")
-    problems = [status for status in _statuses_by_severity(facts) if status.tone in ("warn", "down")]
-    if problems and problems[0].stops:
-        yield State(Health.DEGRADED, _summarize_problems(problems))
-    yield from _recovered_states(facts)
-    if problems:
-        is_lagging = facts.succession.is_able and problems[0].is_lag
-        yield State(Health.LAGGING if is_lagging else Health.DEGRADED, _summarize_problems(problems))
-    yield from downtime
+    if troubles and troubles[0].consequence is Consequence.NO_MASTER:
+        yield _no_master_state(facts, troubles[0])
+    if all(one.consequence is Consequence.FAILOVER or one.code in _AFTER_FAILOVER for one in troubles):
+        yield from _recovered_states(facts, "warn" if troubles else "done")
+    if troubles:
+        worst = [one for one in troubles if one.severity is facts.verdict.severity]
+        shown = (
+            worst[0]
+            if worst[0].severity is Severity.CRITICAL
+            else min(worst, key=lambda one: _health_of(one).rank)
+        )
+        rest = f" {pluralize(len(troubles) - 1, 'more finding')}." if troubles[1:] else ""
+        yield State(_health_of(shown), TONES[shown.severity], sentence_of(shown, facts.about) + rest)
+    if master is None or master.last_check_outcome is CheckOutcome.UNKNOWN:
+        yield State(Health.UNKNOWN, "warn", "The master has not been polled yet.")
+    elif master.is_downtimed or master.maintenance:
+        text = f"{facts.statuses[master.key].sentence} Automatic failover is paused."
+        yield State(Health.DOWNTIME, "pause", text)
     if facts.succession.outcome == "none":
-        yield State(Health.NO_FAILOVER, f"No automatic failover: {facts.succession.reason}.")
+        yield State(Health.NO_FAILOVER, "pause", f"No automatic failover: {facts.succession.reason}.")
 
 
-def _unusable_master_states(facts: ClusterFacts) -> Iterator[State]:
-    """Report a master that cannot be read or cannot commit.
-
-    Blocked commits are reported even during a downtime or maintenance.
-    """
-    master, finding = facts.master, facts.finding
-    if master is None:
-        return
-    advice = dict(finding.advice if finding is not None else ())
-    if cause := advice.get(AnalysisCode.CLOSED_MASTER) or advice.get(AnalysisCode.COMMITS_BLOCKED):
-        text = capitalize_first(shorten_message(cause, facts.name))
-        yield State(Health.WRITES_BLOCKED, f"{text}.")
-    elif finding is not None and (finding.analysis in _BLOCKING or is_waiting_for_ack(master.commit_wait)):
-        yield State(Health.WRITES_BLOCKED, f"{facts.name(master.key)}: {finding.description}.")
-    elif master.last_check_outcome is not CheckOutcome.OK and not master.is_downtimed:
-        status = facts.statuses.get(master.key)
-        yield State(Health.UNKNOWN, status.sentence if status is not None else "")
-
-
-def _statuses_by_severity(facts: ClusterFacts) -> list[ServerStatus]:
-    """Sort the server statuses by severity, so that stopped replication comes before lag."""
-    return sorted(facts.statuses.values(), key=lambda s: (not s.stops, s.is_consequence, s.tone != "down"))
-
-
-def _summarize_problems(problems: Sequence[ServerStatus]) -> str:
-    rest = f" {pluralize(len(problems) - 1, 'more finding')}." if len(problems) > 1 else ""
-    return problems[0].sentence + rest
+def _health_of(finding: Finding) -> Health:
+    return _BY_CODE.get(finding.code) or _BY_CONSEQUENCE.get(finding.consequence, Health.DEGRADED)
 
 
 def _recovering_states(facts: ClusterFacts) -> Iterator[State]:
     for run in facts.recoveries:
         if not run.is_running or is_planned(run):
             continue  # the progress of a requested change is shown where it was requested
-        failed, at = facts.name(run.analysis_entry.analyzed_instance_key), run.recovery_start_timestamp
+        failed, at = facts.about.name(run.analysis_entry.analyzed_instance_key), run.recovery_start_timestamp
         when = format_time_of_day(at, facts.about.now, seconds=True)
         if run.recovery_type == NOT_MASTER_RECOVERY:
             text = f"{failed} failed at {when}. Its replicas are being repaired."
         else:
             text = f"{failed} died at {when}. A replica is taking over."
-        yield State(Health.RECOVERING, text, run.uid)
+        yield State(Health.RECOVERING, "run", text, run.uid)
 
 
-def _no_master_states(facts: ClusterFacts) -> Iterator[State]:
-    finding = facts.finding
-    if (
-        finding is None
-        or finding.severity < Severity.CRITICAL
-        or (facts.master and facts.master.is_downtimed)
-    ):
-        return
+def _no_master_state(facts: ClusterFacts, dead: Finding) -> State:
     tried = next((run for run in facts.recoveries if not run.is_running and not run.is_successful), None)
-    if tried is not None and tried.analysis_entry.analyzed_instance_key == finding.analyzed_instance_key:
-        error = shorten_message(next(filter(None, tried.all_errors), ""), facts.name)
+    if tried is not None and tried.analysis_entry.analyzed_instance_key == dead.server:
+        error = shorten_message(next(filter(None, tried.all_errors), ""), facts.about.name)
         reason = error if facts.succession.is_able else facts.succession.reason
         why = f"No replica was promoted: {reason}." if reason else "No replica was promoted."
-        yield State(Health.NO_MASTER, why, tried.uid)
-        return
-    dead = facts.statuses.get(finding.analyzed_instance_key)
-    if _is_recovery_imminent(facts, finding):
-        text = dead.sentence if dead is not None else ""
-        yield State(Health.RECOVERING, f"{text} Recovery is starting.".strip())
-        return
-    text = dead.sentence if dead is not None else f"{facts.name(finding.analyzed_instance_key)} is dead."
-    why = next(iter(finding.obstacles), facts.succession.reason)
-    if why:
-        text += f" No failover: {shorten_message(why, facts.name)}."
-    yield State(Health.NO_MASTER, text)
+        return State(Health.NO_MASTER, "down", why, tried.uid)
+    if _is_recovery_imminent(facts):
+        return State(
+            Health.RECOVERING, "run", f"{facts.about.name(dead.server)} is down. Recovery is starting."
+        )
+    return State(Health.NO_MASTER, "down", sentence_of(dead, facts.about))
 
 
-def _is_recovery_imminent(facts: ClusterFacts, finding: ReplicationAnalysis) -> bool:
+def _is_recovery_imminent(facts: ClusterFacts) -> bool:
     """Return whether nothing prevents a recovery, or evidence of a new failure is still being collected."""
-    if finding.recovery is RecoveryKind.NONE or facts.succession.outcome == "none":
+    entry = facts.entry
+    if entry is None or entry.recovery is RecoveryKind.NONE or facts.succession.outcome == "none":
         return False
     seen = facts.master.last_seen_timestamp if facts.master is not None else ""
     is_new = bool(seen and facts.about.now) and add_seconds(seen, _EVIDENCE_WAIT_SECONDS) > facts.about.now
-    return is_new or not finding.obstacles
+    return is_new or not entry.obstacles
 
 
-def _downtime_states(facts: ClusterFacts) -> Iterator[State]:
-    master = facts.master
-    if master is None or not (master.is_downtimed or master.maintenance):
-        return
-    status = facts.statuses.get(master.key)
-    text = f"{status.sentence if status is not None else ''} Automatic failover is paused."
-    yield State(Health.DOWNTIME, text.strip())
-
-
-def _recovered_states(facts: ClusterFacts) -> Iterator[State]:
+def _recovered_states(facts: ClusterFacts, tone: str) -> Iterator[State]:
+    name = facts.about.name
     for run in facts.recoveries:
         if run.is_running or not run.is_successful or run.acknowledged or not is_failover(run):
             continue
-        failed, new = facts.name(run.analysis_entry.analyzed_instance_key), facts.name(run.successor_key)
+        failed, new = name(run.analysis_entry.analyzed_instance_key), name(run.successor_key)
         when = format_time_of_day(run.recovery_start_timestamp, facts.about.now)
         text = f"{failed} died at {when}. {new} took over. Not acknowledged yet."
-        yield State(Health.RECOVERED, text, run.uid)
+        yield State(Health.RECOVERED, tone, text, run.uid)
 
 
-def max_lag(facts: ClusterFacts) -> int | None:
+def max_lag(servers: Sequence[Instance]) -> int | None:
     """Return the highest lag in seconds, ignoring delayed replicas, or None if no replica's lag is known."""
     lags = [
-        effective_lag(server)
-        for server in facts.servers
-        if server.is_replica and not server.sql_delay_seconds and server.is_last_check_valid
+        server.effective_lag
+        for server in servers
+        if (server.is_replica or server.in_group)
+        and not server.sql_delay_seconds
+        and server.is_last_check_valid
     ]
     return max((lag for lag in lags if lag is not None), default=None)

@@ -13,28 +13,30 @@ __all__ = ["ClusterHealth", "Headline", "Health", "build_headline"]
 
 
 class Health(Enum):
-    """The state of a cluster: its label, its colour, and its sort order, with the worst first."""
+    """The state of a cluster: its label, and its sort order, with the worst first."""
 
-    NO_MASTER = "No master", "down", 0
-    RECOVERING = "Recovering", "run", 1
-    WRITES_BLOCKED = "Writes blocked", "down", 2
-    UNKNOWN = "Unknown", "warn", 2
-    NO_SUCCESSOR = "No successor", "warn", 2
-    DEGRADED = "Degraded", "warn", 3
-    RECOVERED = "Recovered", "done", 4
-    LAGGING = "Lagging", "warn", 5
-    NO_FAILOVER = "No failover", "warn", 5
-    DOWNTIME = "Downtime", "pause", 6
-    HEALTHY = "Healthy", "ok", 9
+    NO_MASTER = "No master", 0
+    RECOVERING = "Recovering", 1
+    WRITES_BLOCKED = "Writes blocked", 2
+    WRITES_AT_RISK = "Writes at risk", 2
+    UNKNOWN = "Unknown", 2
+    NO_SUCCESSOR = "No successor", 2
+    DEGRADED = "Degraded", 3
+    RECOVERED = "Recovered", 4
+    LAGGING = "Lagging", 5
+    NO_FAILOVER = "No failover", 5
+    DOWNTIME = "Downtime", 6
+    HEALTHY = "Healthy", 9
 
-    def __init__(self, word: str, tone: str, rank: int) -> None:
-        self.word, self.tone, self.rank = word, tone, rank
+    def __init__(self, word: str, rank: int) -> None:
+        self.word, self.rank = word, rank
 
 
 _MAX_NAMES = 2
 """If more clusters than this need attention, they are only counted."""
 _NEEDS_ATTENTION = {
     Health.WRITES_BLOCKED: "cannot commit",
+    Health.WRITES_AT_RISK: "can lose writes",
     Health.UNKNOWN: "has a master that cannot be read",
     Health.NO_SUCCESSOR: "has no successor",
     Health.NO_FAILOVER: "has no automatic failover",
@@ -42,12 +44,17 @@ _NEEDS_ATTENTION = {
     Health.RECOVERED: "has failed over",
     Health.LAGGING: "is lagging",
 }
+_BY_CHOICE = {
+    Health.DOWNTIME: ("is in downtime.", "are in downtime."),
+    Health.NO_FAILOVER: ("has no automatic failover.", "have no automatic failover."),
+}
 
 
 class ClusterHealth(NamedTuple):
     name: str
     alias: str
     health: Health
+    tone: str = "warn"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,19 +83,21 @@ def _describe_worst(clusters: Sequence[ClusterHealth]) -> tuple[str, str, str, S
     blocked = _in_state(clusters, Health.WRITES_BLOCKED)
     if running := _in_state(clusters, Health.RECOVERING):
         title = f"(…) {_list_aliases(running)}: recovering"
-        return "down" if blocked else "run", _recovering_sentence(running), title, running[:3]
+        is_critical = any(cluster.tone == "down" for cluster in clusters)
+        return "down" if is_critical else "run", _recovering_sentence(running), title, running[:3]
     if blocked:
         text = _sentence(blocked, "cannot commit.", "cannot commit.")
         return "down", text, f"(!) {_list_aliases(blocked)}: writes blocked", blocked[:3]
-    troubled = _in_state(clusters, *_NEEDS_ATTENTION)
-    if troubled:
+    if troubled := _needing_attention(clusters):
         named = troubled if len(troubled) <= _MAX_NAMES else []
         text = " ".join(f"{cluster.alias} {_NEEDS_ATTENTION[cluster.health]}." for cluster in named)
         text = text or f"{len(troubled)} clusters need attention."
-        return "warn", text, text.removesuffix("."), named
-    if paused := _in_state(clusters, Health.DOWNTIME):
-        text = _sentence(paused, "is in downtime.", "are in downtime.")
-        return "pause", text, text.removesuffix("."), paused[:3]
+        is_critical = any(cluster.tone == "down" for cluster in troubled)
+        return "down" if is_critical else "warn", text, "(!) " * is_critical + text.removesuffix("."), named
+    for health, sentence_ends in _BY_CHOICE.items():
+        if paused := _in_state(clusters, health):
+            text = _sentence(paused, *sentence_ends)
+            return "pause", text, text.removesuffix("."), paused[:3]
     return "ok", "All is well.", "All is well", ()
 
 
@@ -96,13 +105,17 @@ def _detail_line(clusters: Sequence[ClusterHealth]) -> str:
     if len(clusters) == 1:
         return ""
     dead, running = _in_state(clusters, Health.NO_MASTER), _in_state(clusters, Health.RECOVERING)
-    healthy, troubled = len(_in_state(clusters, Health.HEALTHY)), len(_in_state(clusters, *_NEEDS_ATTENTION))
+    healthy, troubled = len(_in_state(clusters, Health.HEALTHY)), len(_needing_attention(clusters))
     if not dead and not running:
         return f"{healthy} of {len(clusters)} clusters {'is' if healthy == 1 else 'are'} healthy."
     rest = f"{healthy} of {len(clusters)} are healthy."
     if troubled:
         rest = f"Needing attention: {troubled} more. Healthy: {healthy}."
     return f"{_recovering_sentence(running)} {rest}" if dead and running else rest
+
+
+def _needing_attention(clusters: Sequence[ClusterHealth]) -> list[ClusterHealth]:
+    return [cluster for cluster in _in_state(clusters, *_NEEDS_ATTENTION) if cluster.tone != "pause"]
 
 
 def _in_state(clusters: Sequence[ClusterHealth], *states: Health) -> list[ClusterHealth]:

@@ -9,17 +9,22 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.analysis import ReplicationAnalysis
+from services.analysis.families import Family, families_of
+from services.analysis.finding import Finding
+from services.analysis.verdict import Verdict
+from services.config import Settings
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.model.records.registrations import RecoveriesDisabled
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.node.interface import Node
+from services.node.verdicts import read_stored_blockers, remedy_checker, running_changes, verdict_of
 from services.planning.rejoin.rebuild import REBUILD
-from services.recovery.failover.outlook import Outlook, RecoveryBlockers, build_outlook
+from services.policies.analysis import analysis_policy
+from services.recovery.failover.outlook import FailurePrediction, Outlook, RecoveryBlockers, build_outlook
 from services.recovery.failover.outlooks import OutlookCache
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
@@ -35,7 +40,6 @@ __all__ = [
     "Overview",
     "OverviewCache",
     "build_short_names",
-    "owners_of_detached",
     "read_recovery_blockers",
 ]
 
@@ -55,6 +59,9 @@ class ClusterLine:
     """The cluster's servers, including those that a failover detached together with an old master."""
     old_masters: frozenset[InstanceKey]
     master: Instance | None
+    verdict: Verdict
+    running: Sequence[Recovery]
+    """The recoveries and requested operations that are running in the cluster."""
     statuses: Mapping[InstanceKey, ServerStatus]
     state: State
     succession: FailoverPrediction
@@ -91,6 +98,9 @@ class Overview:
         return next(same, None)
 
 
+_CheckedRemedies = tuple[FailurePrediction | None, dict[Finding, Finding]]
+
+
 @dataclass(frozen=True, slots=True)
 class _StoreData:
     unacknowledged: tuple[Recovery, ...] = ()
@@ -99,13 +109,7 @@ class _StoreData:
 
 async def read_recovery_blockers(node: Node) -> RecoveryBlockers:
     """Read the node and store state that could currently block a recovery."""
-    holding = _with_node_state(node, RecoveryBlockers())
-    try:
-        recoveries = await node.store.recoveries.holding(utc_now())
-        off = await node.store.registrations.recoveries_off(utc_now())
-    except StoreError as error:
-        return replace(holding, store_error=str(error))
-    return replace(holding, recoveries=recoveries, off=off)
+    return _with_node_state(node, await read_stored_blockers(node.store))
 
 
 def _with_node_state(node: Node, stored: RecoveryBlockers) -> RecoveryBlockers:
@@ -136,6 +140,7 @@ class OverviewCache:
         self._reading: asyncio.Task[None] | None = None
         self._inputs: tuple[object, ...] = ()
         self._cached: Overview | None = None
+        self._remedies: dict[str, _CheckedRemedies] = {}
         self._names: tuple[tuple[object, ...], ShortNames] = ((), ShortNames(()))
 
     async def of(self, node: Node) -> Overview:
@@ -190,16 +195,13 @@ class OverviewCache:
         by_cluster: defaultdict[str, list[Recovery]] = defaultdict(list)
         for recovery in _recoveries_newest_first(stored):
             by_cluster[recovery.analysis_entry.cluster_id].append(recovery)
-        fragments: defaultdict[str, list[Cluster]] = defaultdict(list)
-        owners = owners_of_detached(topology)
-        for cluster in topology.clusters:
-            if cluster.name in owners:
-                fragments[owners[cluster.name]].append(cluster)
+        running, policy = running_changes(holding), analysis_policy(node.settings)
+        families = {family.cluster.name: family for family in families_of(topology)}
+        self._remedies = {name: known for name, known in self._remedies.items() if name in families}
         about = StatusContext(
             name=names,
             now=utc_now(),
             reasonable_lag_seconds=node.settings.ReasonableReplicationLagSeconds,
-            findings=findings,
             stopped_at=node.past.stopped_at,
             rebuilding=frozenset(
                 run.analysis_entry.analyzed_instance_key
@@ -210,16 +212,20 @@ class OverviewCache:
         lines, began = list[ClusterLine](), time.monotonic()
         for supposed in await self._outlooks.predict_all(topology, node.settings):
             cluster = supposed.cluster
-            if cluster.name in owners:
+            if (family := families.get(cluster.name)) is None:
                 continue
             outlook = build_outlook(supposed, node.settings, holding)
+            verdict = verdict_of(family, topology, findings, policy, outlook=outlook, running=running)
             lines.append(
                 _build_line(
+                    family,
                     outlook,
                     about,
+                    verdict=self._with_checked_remedies(verdict, family, supposed, topology, node.settings),
+                    entry=findings.get(cluster.master_key),
+                    running=running.get(cluster.id, ()),
                     topology=topology,
                     past=node.past,
-                    fragments=fragments[cluster.id],
                     recoveries=by_cluster[cluster.id] if cluster.id else [],
                     off=next((entry for entry in holding.off if entry.cluster_id == cluster.id != ""), None),
                 )
@@ -227,26 +233,32 @@ class OverviewCache:
             if time.monotonic() - began > _TIME_SLICE_SECONDS:
                 await asyncio.sleep(0)
                 began = time.monotonic()
-        lines.sort(key=lambda line: (line.state.health.rank, line.cluster.alias, line.cluster.name))
+        lines.sort(
+            key=lambda line: (-line.verdict.severity, line.state.rank, line.cluster.alias, line.cluster.name)
+        )
         return Overview(
             lines=tuple(lines), names=names, holding=holding, unacknowledged=stored.unacknowledged
         )
 
-
-def owners_of_detached(topology: Topology) -> dict[str, str]:
-    """Map the name of each fragment, and of each server that a rebuild has detached, to its cluster's id."""
-    whole = {cluster.id: cluster for cluster in topology.clusters if cluster.id and not cluster.is_fragment}
-    owners = {}
-    for cluster in topology.clusters:
-        root = topology.instances.get(cluster.master_key)
-        if cluster.is_fragment and cluster.id in whole:
-            owners[cluster.name] = cluster.id
-        elif root is not None and root.downtime_reason == REBUILDING and len(cluster.instance_keys) == 1:
-            for other in whole.values():
-                master = topology.instances.get(other.master_key)
-                if master and master.downtime_reason != REBUILDING and master.cluster_record.member(root.key):
-                    owners[cluster.name] = other.id
-    return owners
+    def _with_checked_remedies(
+        self,
+        verdict: Verdict,
+        family: Family,
+        supposed: FailurePrediction,
+        topology: Topology,
+        settings: Settings,
+    ) -> Verdict:
+        """Check a remedy again only if it is new, or the cluster has changed enough for a new outlook."""
+        if not verdict.findings:
+            return verdict
+        earlier, known = self._remedies.get(family.cluster.name, (None, {}))
+        checker = remedy_checker(family, topology, settings)
+        checked = {
+            finding: known[finding] if earlier is supposed and finding in known else checker.checked(finding)
+            for finding in verdict.findings
+        }
+        self._remedies[family.cluster.name] = supposed, checked
+        return Verdict(tuple(checked.values()))
 
 
 def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:
@@ -255,37 +267,40 @@ def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:
 
 
 def _build_line(
+    family: Family,
     outlook: Outlook,
     about: StatusContext,
     *,
+    verdict: Verdict,
+    entry: ReplicationAnalysis | None,
+    running: Sequence[Recovery],
     topology: Topology,
     past: ReplicationHistory,
-    fragments: Sequence[Cluster],
     recoveries: Sequence[Recovery],
     off: RecoveriesDisabled | None,
 ) -> ClusterLine:
-    """Build a cluster's line. ``fragments`` hold the servers that were detached with its old masters."""
-    cluster, master = outlook.supposed.cluster, outlook.supposed.master
-    running = next((run for run in recoveries if run.is_running and is_failover(run)), None)
-    if running is not None:
-        about = replace(about, held_by=running.analysis_entry.analyzed_instance_key)
-    old_masters = frozenset(fragment.master_key for fragment in fragments if fragment.is_fragment)
-    members = (
-        *topology.instances_of(cluster),
-        *(server for fragment in fragments for server in topology.instances_of(fragment)),
-    )
-    servers = tuple(sorted(members, key=lambda server: server.key)) if fragments else members
-    statuses = {s.key: server_status(s, about, is_old_master=s.key in old_masters) for s in servers}
+    cluster, master = family.cluster, topology.instances.get(family.cluster.master_key)
+    if failover := next(filter(is_failover, running), None):
+        about = replace(about, held_by=failover.analysis_entry.analyzed_instance_key)
+    servers, old_masters = family.servers(topology), family.old_masters
+    troubles: defaultdict[InstanceKey, list[Finding]] = defaultdict(list)
+    for finding in verdict.troubles:
+        troubles[finding.server].append(finding)
+    statuses = {
+        server.key: server_status(
+            server, troubles[server.key], about, is_old_master=server.key in old_masters
+        )
+        for server in servers
+    }
     succession = predict_failover(outlook, topology, about.name, about.now)
     facts = ClusterFacts(
-        cluster=cluster,
-        servers=servers,
+        verdict=verdict,
         master=master,
+        entry=entry,
         statuses=statuses,
         succession=succession,
         recoveries=recoveries,
         about=about,
-        name=about.name,
     )
     state = cluster_state(facts)
     if state.health is Health.NO_MASTER:
@@ -299,13 +314,15 @@ def _build_line(
         servers=servers,
         old_masters=old_masters,
         master=master,
+        verdict=verdict,
+        running=running,
         statuses=statuses,
         state=state,
         succession=succession,
         protection=describe_protection(master, topology.replicas_of(cluster.master_key)),
         outlook=outlook,
         about=about,
-        lag_seconds=None if state.health is Health.NO_MASTER else max_lag(facts),
+        lag_seconds=None if state.health is Health.NO_MASTER else max_lag(servers),
         lag_trend=past.trend(cluster.instance_keys, time.time()),
         recoveries_off=off,
         made_at=time.time(),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from services.analysis.outlook_findings import group_survivors
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.lossless import why_not_lossless
@@ -26,7 +27,7 @@ __all__ = ["FailoverPrediction", "Protection", "describe_protection", "predict_f
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailoverPrediction:
-    """A predicted failover. ``outcome`` is ``safe``, ``loss`` (writes at risk) or ``none`` (no failover)."""
+    """A predicted failover. ``outcome`` is ``safe``, ``loss`` (writes lost or stopped) or ``none``."""
 
     outcome: str
     key: InstanceKey = NO_KEY
@@ -36,8 +37,6 @@ class FailoverPrediction:
     reason: str = ""
     is_able: bool = True
     """False if no server could be promoted, regardless of the settings."""
-    closed: str = ""
-    """The successor's settings that would keep applications from writing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +85,10 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
         )
     assert isinstance(rehearsal.decided, FailoverPlan)
     loss = rehearsal.loss
-    is_safe = not loss.unprotected and not loss.at_least
-    if is_safe:
+    is_safe = not (loss.unprotected or loss.at_least or rehearsal.decided.warning)
+    if rehearsal.decided.warning:
+        text = "but applications could not write" if rehearsal.decided.closed else "but writes would hang"
+    elif is_safe:
         text = "nothing lost"
     elif loss.at_least > 0:
         text = f"{pluralize(loss.at_least, 'transaction')} lost, or more"
@@ -102,7 +103,6 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
         name=name(key),
         seconds=estimate_failover_ms(rehearsal.steps, topology.instances) / 1000,
         loss=text,
-        closed=rehearsal.decided.closed,
     )
 
 
@@ -110,14 +110,7 @@ def _group_succession(
     master: Instance, cluster: Cluster, topology: Topology, name: ShortNames
 ) -> FailoverPrediction:
     """Predict the primary election in Group Replication, which needs a majority of the members to survive."""
-    members = [
-        server
-        for server in topology.instances_of(cluster)
-        if server.replication_group_name == master.replication_group_name
-    ]
-    online = [m for m in members if m.replication_group_member_state == "ONLINE" and m is not master]
-    survivors = [member for member in online if member.is_last_check_valid]
-    if len(survivors) * 2 <= len(members):
+    if not (survivors := group_survivors(master, topology.instances_of(cluster))):
         return FailoverPrediction(outcome="none", reason="the group would have no majority", is_able=False)
     chosen = name(survivors[0].key) if len(survivors) == 1 else "Elected by the group"
     return FailoverPrediction(outcome="safe", name=chosen, seconds=_EXPEL_SECONDS, loss="nothing lost")

@@ -21,9 +21,11 @@ __all__ = [
     "join_words",
     "pluralize",
     "shorten_message",
+    "shorten_times",
 ]
 
 _SERVER = re.compile(r"([\w.-]+):(\d{1,5})\b")
+_TIMESTAMP = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
 _MINUTE, _HOUR, _DAY = 60, 3600, 86_400
 
 
@@ -52,6 +54,11 @@ def format_time_of_day(at: str, now: str = "", *, seconds: bool = False) -> str:
     date, _, time = at.removesuffix("Z").replace(" ", "T").partition("T")
     short = time if seconds else time[:5]
     return short if not now or now.startswith(date) else f"{short} on {date}"
+
+
+def shorten_times(text: str, now: str) -> str:
+    """Replace each timestamp in the text with its time of day."""
+    return _TIMESTAMP.sub(lambda match: format_time_of_day(match[0], now, seconds=True), text)
 
 
 def capitalize_first(text: str) -> str:

@@ -1,48 +1,65 @@
-"""Generates the references of commands and findings: ``python -m tests.unit.docs_references``."""
+"""Generates the references and the runbook's rows: ``python -m tests.unit.docs_references``."""
 
 from __future__ import annotations
 
-import ast
 import contextlib
-import inspect
 import io
-from itertools import pairwise
 
 from api.cli.client.commands import COMMANDS
 from api.cli.client.help import BUILT_IN, example
 from api.cli.client.options import OPTION_HELP
 from api.cli.main import main
+from services.analysis.catalog import CATALOG, Consequence, Severity, severity_of
 from services.analysis.codes import AnalysisCode
-from services.analysis.severity import severity_of
 from tests.support.paths import ROOT
 
 _NOTICE = "<!-- Written by python -m tests.unit.docs_references -->"
+_RUNBOOK = ROOT / "docs/operate/runbook.md"
+_TITLES = {
+    Consequence.NO_MASTER: "There is no master",
+    Consequence.WRITES_STOPPED: "Writes are stopped",
+    Consequence.WRITES_AT_RISK: "Writes are split, or at risk",
+    Consequence.SERVER: "A server is not doing its job",
+    Consequence.FAILOVER: "The next failover is in danger",
+    Consequence.ADVICE: "Advice",
+}
+_VERDICT_ONLY = list(AnalysisCode)[list(AnalysisCode).index(AnalysisCode.REPLICA_DOWN) :]
+
+
+def _remedy(row) -> str:
+    return row.remedy.format(server="db2:3306" if row.consequence is Consequence.SERVER else "db1:3306")
 
 
 def findings() -> str:
-    body = ast.parse(inspect.getsource(AnalysisCode)).body[0].body
-    texts = {
-        member.targets[0].id: " ".join(text.value.value.split())
-        for member, text in pairwise(body)
-        if isinstance(member, ast.Assign) and isinstance(text, ast.Expr)
-    }
-    failures, warnings = [], []
-    for code in list(AnalysisCode)[1:]:
-        meaning, action = texts[code.name].split(" Action: ")
-        is_warning = code.value.endswith("StructureWarning")
-        severity = severity_of(AnalysisCode.NO_PROBLEM, [code]) if is_warning else severity_of(code, ())
-        (warnings if is_warning else failures).append(
-            f"| `{code}` | {severity.name.lower()} | {meaning} | {action} |"
-        )
-    head = ("| code | severity | meaning | action |", "|---|---|---|---|")
-    return "\n".join((
+    lines = [
         "# Findings", "", _NOTICE, "",
-        "`orchestray -c replication-analysis` lists the current findings. Their `Reasons` name the servers",
-        "and the exact [command](commands.md).",
-        "[Monitoring](../operate/monitoring.md#findings) says which to page for.",
-        "", "## Failures", "", *head, *failures,
-        "", "## Structure warnings", "", *head, *warnings, "",
-    ))  # fmt: skip
+        "`orchestray show CLUSTER` prints the current findings, each with its reason and a remedy that fits.",
+        "The consequence of a finding sets its severity and its [alert](../operate/monitoring.md#findings).",
+        "The last column is its `Severity` in `/api/replication-analysis`, if that route lists it.",
+    ]  # fmt: skip
+    for consequence, title in _TITLES.items():
+        lines += ["", f"## {title} ({consequence.severity})", ""]
+        lines += ["| code | meaning | remedy | analysis |", "|---|---|---|---|"]
+        for code, row in CATALOG.items():
+            if row.consequence is consequence:
+                listed = "" if code in _VERDICT_ONLY else severity_of([code])
+                lines.append(f"| `{code}` | {row.meaning} | {_remedy(row)} | {listed!s} |")
+    return "\n".join((*lines, ""))
+
+
+def runbook() -> str:
+    """Return the runbook with new rows: the critical findings, and the others that a command fixes."""
+    rows = {}
+    for code, row in CATALOG.items():
+        if row.consequence.severity is Severity.CRITICAL or "`orchestray -c" in row.remedy:
+            rows.setdefault((row.consequence.severity, _remedy(row)), []).append(code)
+    lines = ["| finding | severity | meaning | action |", "|---|---|---|---|"]
+    for (severity, remedy), codes in rows.items():
+        names = ", ".join(f"`{code.removesuffix('StructureWarning')}`" for code in codes)
+        meanings = " / ".join(CATALOG[code].meaning for code in codes[:2])
+        lines.append(f"| {names} | {severity!s} | {meanings} | {remedy} |")
+    before, _, rest = _RUNBOOK.read_text(encoding="utf-8").partition(f"{_NOTICE}\n\n")
+    return "\n".join((f"{before}{_NOTICE}\n", *lines, "", rest.partition("\n\n")[2]))
 
 
 def _indented(text: str) -> list[str]:
@@ -66,7 +83,11 @@ def commands() -> str:
     ))  # fmt: skip
 
 
-PAGES = {ROOT / "docs/reference/commands.md": commands, ROOT / "docs/reference/findings.md": findings}
+PAGES = {
+    ROOT / "docs/reference/commands.md": commands,
+    ROOT / "docs/reference/findings.md": findings,
+    _RUNBOOK: runbook,
+}
 
 if __name__ == "__main__":
     for page, generate in PAGES.items():

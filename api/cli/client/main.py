@@ -79,6 +79,8 @@ def _run_command(name: str, command: Command | None, options: Options) -> int:
         return _print(command.script(partial(_get, api, command, options), options))
     if options.dry_run:
         command = _as_dry_run(api, command)
+    if name in ("replication-analysis", "problems") and sys.stdout.isatty():
+        _print_error("`orchestray show` has all findings, with their reasons and remedies")
     return _call_with_alias_fallback(api, command, options, path)
 
 

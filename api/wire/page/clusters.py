@@ -10,6 +10,7 @@ from api.wire.json_types import Key
 
 __all__ = ["ClusterState", "Overview", "Protection", "Standing", "Successor", "Tone"]
 
+Severity = Literal["critical", "warning", "info"]
 Tone = Literal["down", "warn", "run", "done", "pause", "left", "ok"]
 """Selects the color and icon of a state. ``left`` marks an old master that has not rejoined its cluster."""
 
@@ -38,6 +39,27 @@ class Successor(TypedDict):
     """The reason why no replica would be promoted."""
 
 
+class FindingState(TypedDict):
+    Code: str
+    Severity: Severity
+    InstanceKey: Key
+    Meaning: str
+    """What the code means in general."""
+    Reason: str
+    Detail: str
+    """The evidence, such as the server's error message."""
+    Remedy: str
+    Commands: list[str]
+    """The commands in the remedy. Their planners accept them."""
+
+
+class RunningChange(TypedDict):
+    UID: str
+    Name: str
+    InstanceKey: Key
+    StartedAt: str
+
+
 class ClusterState(TypedDict):
     ClusterName: str
     ClusterAlias: str
@@ -53,9 +75,12 @@ class ClusterState(TypedDict):
         "Downtime",
         "Healthy",
         "Writes blocked",
+        "Writes at risk",
         "Unknown",
         "No failover",
     ]
+    Severity: Severity
+    """That of the worst finding, or ``info`` if there is none."""
     Tone: Tone
     Rank: int
     """The sort order by severity. 0 is the worst state, and 6 or higher means that the cluster is fine."""
@@ -66,6 +91,10 @@ class ClusterState(TypedDict):
     IsMasterReachable: bool
     CountInstances: int
     CountFindings: int
+    """The number of findings that raise an alert."""
+    Findings: list[FindingState]
+    """The first 100 findings, worst first."""
+    Running: list[RunningChange]
     LagSeconds: int | None
     """The highest replica lag, excluding intentional delay. Null if it is unknown or there is no master."""
     LagTrend: list[int | None]

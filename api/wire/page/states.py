@@ -10,6 +10,8 @@ from typing import Any, cast
 from api.wire.codecs import key_to_wire
 from api.wire.page.clusters import ClusterState, Standing, Successor, Tone
 from api.wire.page.trees import ChannelState, ServerState
+from services.analysis.finding import Finding
+from services.analysis.remedies import commands_in
 from services.host.times import utc_now
 from services.model.channel import Channel, ThreadState
 from services.model.instance import CheckOutcome, Instance
@@ -23,7 +25,7 @@ from services.views.headline import ClusterHealth, build_headline
 from services.views.nodes import node_display_names
 from services.views.outcomes import is_planned
 from services.views.overview import ClusterLine, Overview
-from services.views.servers import count_transactions, effective_lag, link_state, queued_transactions
+from services.views.servers import count_transactions, link_state, queued_transactions
 from services.views.succession import FailoverPrediction
 from services.views.words import format_time_of_day
 
@@ -35,6 +37,7 @@ __all__ = [
     "succession_to_wire",
 ]
 
+_FINDINGS_MAX = 100
 _THREADS = {
     ThreadState.NO_THREAD: "none",
     ThreadState.STOPPED: "stopped",
@@ -47,7 +50,8 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
     status, acting = node.status(), node.acting()
     me, acting_name = node_display_names(status, acting)
     states = [
-        ClusterHealth(line.cluster.name, line.cluster.alias, line.state.health) for line in overview.lines
+        ClusterHealth(line.cluster.name, line.cluster.alias, line.state.health, line.state.tone)
+        for line in overview.lines
     ]
     headline = build_headline(states)
     off = next((switch for switch in overview.holding.off if not switch.cluster_id), None)
@@ -104,14 +108,25 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "ClusterAlias": cluster.alias,
         "ClusterId": cluster.id,
         "State": state.health.word,
-        "Tone": state.health.tone,
-        "Rank": state.health.rank,
+        "Severity": str(line.verdict.severity),
+        "Tone": state.tone,
+        "Rank": state.rank,
         "Sentence": state.sentence,
         "MasterKey": key_to_wire(cluster.master_key),
         "MasterName": line.about.name(cluster.master_key),
         "IsMasterReachable": master is not None and master.last_check_outcome.has_replied,
         "CountInstances": len(line.servers),
-        "CountFindings": sum(status.tone in ("warn", "down") for status in line.statuses.values()),
+        "CountFindings": len(line.verdict.troubles),
+        "Findings": list(map(_finding_to_wire, line.verdict.findings[:_FINDINGS_MAX])),
+        "Running": [
+            {
+                "UID": run.uid,
+                "Name": run.type if is_planned(run) else f"recovery from {run.analysis_entry.analysis}",
+                "InstanceKey": key_to_wire(run.analysis_entry.analyzed_instance_key),
+                "StartedAt": run.recovery_start_timestamp,
+            }
+            for run in line.running
+        ],
         "LagSeconds": line.lag_seconds,
         "LagTrend": line.lag_trend,
         "Protection": {
@@ -132,6 +147,19 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "Versions": sorted({server.version for server in line.servers if server.seen_at}),
     }
     return cast(ClusterState, wire)
+
+
+def _finding_to_wire(finding: Finding) -> dict[str, Any]:
+    return {
+        "Code": finding.code.value,
+        "Severity": str(finding.severity),
+        "InstanceKey": key_to_wire(finding.server),
+        "Meaning": finding.meaning,
+        "Reason": finding.reason,
+        "Detail": finding.detail,
+        "Remedy": finding.remedy,
+        "Commands": commands_in(finding.remedy),
+    }
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +237,7 @@ def _server_to_wire(
         "Link": link_state(server, server, about),
         "Receiver": _THREADS[server.receiver_state] if is_known else "unknown",
         "Applier": _THREADS[server.applier_state] if is_known else "unknown",
-        "LagSeconds": effective_lag(server) if is_known else None,
+        "LagSeconds": server.effective_lag if is_known else None,
         "LagTrend": node.past.trend((server.key,), line.made_at),
         "DelaySeconds": server.sql_delay_seconds,
         "QueuedTransactions": queued_transactions(server) if is_known else None,

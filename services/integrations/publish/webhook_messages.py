@@ -18,7 +18,9 @@ from typing import Any
 
 __all__ = [
     "FORMS",
+    "FindingChange",
     "Incident",
+    "Message",
     "ReadersChange",
     "Stage",
     "as_json",
@@ -26,6 +28,7 @@ __all__ = [
     "as_slack",
     "as_teams",
     "encode_body",
+    "payload_for",
     "signed_headers",
 ]
 
@@ -110,6 +113,39 @@ class ReadersChange:
         return {"type": "readers.changed", "timestamp": self.at, "data": data}
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FindingChange:
+    """A notification that a finding has begun or ended. PagerDuty does not get it."""
+
+    id: str
+    at: str
+    has_ended: bool
+    cluster: str
+    cluster_id: str
+    server: str
+    code: str
+    severity: str
+    reason: str
+    remedy: str
+
+    @property
+    def text(self) -> str:
+        if self.has_ended:
+            return f"{self.cluster}: {self.code} of {self.server} has ended"
+        return f"{self.cluster} ({self.severity}): {self.reason}; {self.remedy}"
+
+    def as_json(self) -> Mapping[str, Any]:
+        names = ("text", "cluster", "cluster_id", "server", "code", "severity", "reason", "remedy")
+        data = {"key": f"orchestray/{self.cluster_id}/{self.server}/{self.code}"}
+        data |= {name: getattr(self, name) for name in names}
+        return {
+            "type": "finding.ended" if self.has_ended else "finding.began",
+            "timestamp": self.at,
+            "data": data,
+        }
+
+
+Message = Incident | ReadersChange | FindingChange
 Form = Callable[[Incident, str], Mapping[str, Any] | None]
 """Builds a payload from an incident and the PagerDuty routing key. It returns None if nothing is sent."""
 
@@ -147,18 +183,26 @@ _SLACK_EMOJI = {
 
 
 def as_slack(incident: Incident, _key: str = "") -> Mapping[str, Any]:
-    escaped = incident.text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
-    return {"text": f"{_SLACK_EMOJI[incident.stage]} {escaped}"}
+    return _slack_message(_SLACK_EMOJI[incident.stage], incident.text)
+
+
+def _slack_message(emoji: str, text: str) -> Mapping[str, Any]:
+    escaped = text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+    return {"text": f"{emoji} {escaped}"}
 
 
 def as_teams(incident: Incident, _key: str = "") -> Mapping[str, Any]:
+    return _teams_card(incident.text, incident.stage in (Stage.RECOVERED, Stage.ACKNOWLEDGED, Stage.ENDED))
+
+
+def _teams_card(text: str, is_good: bool) -> Mapping[str, Any]:
     """Build an Adaptive Card for a Teams workflow that posts incoming webhook requests."""
-    colour = "Good" if incident.stage in (Stage.RECOVERED, Stage.ACKNOWLEDGED, Stage.ENDED) else "Attention"
+    colour = "Good" if is_good else "Attention"
     card = {
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
         "version": "1.4",
-        "body": [{"type": "TextBlock", "text": incident.text, "wrap": True, "color": colour}],
+        "body": [{"type": "TextBlock", "text": text, "wrap": True, "color": colour}],
     }
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
     return {"type": "message", "attachments": [attachment]}
@@ -194,6 +238,19 @@ FORMS: Mapping[str, Form] = {
     "PagerDutyURL": as_pagerduty,
 }
 """The payload builders, keyed by the configuration key that holds the destination URL."""
+
+
+def payload_for(name: str, message: Message, pagerduty_key: str) -> Mapping[str, Any] | None:
+    """Build the payload for the receiver with this key in `FORMS`, or return None if it gets none."""
+    if isinstance(message, Incident):
+        return FORMS[name](message, pagerduty_key)
+    if name == "WebhookURL":
+        return message.as_json()
+    if isinstance(message, ReadersChange) or name == "PagerDutyURL":
+        return None
+    if name == "TeamsWebhookURL":
+        return _teams_card(message.text, message.has_ended)
+    return _slack_message(":white_check_mark:" if message.has_ended else ":warning:", message.text)
 
 
 def signed_headers(message_id: str, seconds: int, body: bytes, secret: str) -> Mapping[str, str]:

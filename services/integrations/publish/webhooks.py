@@ -19,9 +19,10 @@ from urllib.parse import urlsplit
 
 from services.integrations.publish.webhook_messages import (
     FORMS,
-    Incident,
+    Message,
     ReadersChange,
     encode_body,
+    payload_for,
     signed_headers,
 )
 
@@ -64,12 +65,12 @@ class Webhooks:
     def __init__(self, policy: Callable[[], WebhookPolicy], report: Callable[[str], None]) -> None:
         self._policy = policy
         self._report = report
-        self._waiting: dict[str, deque[Incident | ReadersChange]] = {}
+        self._waiting: dict[str, deque[Message]] = {}
         self._sending: dict[str, asyncio.Task[None]] = {}
 
-    def send(self, incident: Incident | ReadersChange) -> None:
+    def send(self, incident: Message) -> None:
         """Queue the incident for all receivers, and return immediately."""
-        for name in FORMS if isinstance(incident, Incident) else ["WebhookURL"]:
+        for name in ["WebhookURL"] if isinstance(incident, ReadersChange) else FORMS:
             if not self._policy().address_of(name):
                 continue
             waiting = self._waiting.setdefault(name, deque())
@@ -84,23 +85,19 @@ class Webhooks:
     def has_room(self) -> bool:
         return all(len(waiting) < _WAITING_MAX for waiting in self._waiting.values())
 
-    async def _send_all(self, name: str, waiting: deque[Incident | ReadersChange]) -> None:
+    async def _send_all(self, name: str, waiting: deque[Message]) -> None:
         try:
             while waiting:
                 await self._deliver(name, waiting.popleft())
         finally:
             del self._sending[name]
 
-    async def _deliver(self, name: str, incident: Incident | ReadersChange) -> None:
+    async def _deliver(self, name: str, incident: Message) -> None:
         began, tries = time.monotonic(), 0
         while True:
             policy = self._policy()  # picks up a URL that was corrected since the last attempt
             address = policy.address_of(name)
-            message = (
-                FORMS[name](incident, policy.pagerduty_key)
-                if isinstance(incident, Incident)
-                else incident.as_json()
-            )
+            message = payload_for(name, incident, policy.pagerduty_key)
             if message is None or not address:
                 return
             failure, retry_after = await _post(address, incident.id, encode_body(message), policy)

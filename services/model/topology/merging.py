@@ -31,6 +31,7 @@ _REGISTERED = (
     "maintenance",
     "holds_backend",
     "has_incomplete_copy",
+    "has_skipped_transaction",
     "needs_accept_loss",
     "unresolved_hostname",
     "durability",

@@ -22,16 +22,16 @@ from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_def
 from services.planning.failover.loss import describe_known_loss
 from services.planning.failover.promotion import build_promotion_plan, unblock_appliers
 from services.planning.failover.refusals import (
-    accept_loss_advice,
     check_abandoned_backlog,
     check_acknowledged_writes,
     check_cluster_preconditions,
     check_required_gtids,
     no_candidate_advice,
+    refused_loss_advice,
     with_relay_log_advice,
 )
 from services.planning.failover.succession import SuccessionCheck
-from services.planning.fitness import is_closed
+from services.planning.fitness import is_last_resort
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step, StepList
 from services.planning.ranking import PromotionOption, may_run_applier, rank
 from services.planning.step_kinds import StepKind
@@ -113,7 +113,7 @@ def plan_promotion(
         if option.abandoned not in risks:
             risks[option.abandoned] = _why_unsafe(frozen, candidates, option)
     if is_lossless_failover(frozen.failed, policy):
-        options = _with_closed_last(options, risks, policy)
+        options = _with_last_resorts_last(options, risks, policy)
         eligible = [option for option in options if not option.bans]
     ranking = tuple(
         option.to_ranking_entry(
@@ -138,7 +138,8 @@ def plan_promotion(
         )
         return succession.finalize_plan(plan)
     if eligible:
-        risk, way = risks[min(risks, key=lambda lost: lost.count)], accept_loss_advice(frozen.failed.key)
+        risk = risks[min(risks, key=lambda lost: lost.count)]
+        way = refused_loss_advice(frozen, risk)
     else:
         risk, way = (None if policy.forced else _why_unknown(candidates), no_candidate_advice(frozen, policy))
     reasons = "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking)
@@ -149,19 +150,19 @@ def plan_promotion(
     return Refusal(cause=cause, ranking=ranking, loss=describe_known_loss(frozen.failed, candidates), way=way)
 
 
-def _with_closed_last(
+def _with_last_resorts_last(
     options: Sequence[PromotionOption], risks: Mapping[TransactionSet, Cause | None], policy: PromotionPolicy
 ) -> list[PromotionOption]:
-    """Rank a closed replica after all safe ones. If it is ahead of them, no client saw those commits."""
+    """Rank a last resort after all safe ones. If it is ahead of them, no client saw those commits."""
 
     def position(option: PromotionOption) -> tuple[bool, bool]:
         if option.bans:
             return True, True
-        is_unwanted = is_closed(option.candidate.instance) and option.candidate.key != policy.designated
+        is_unwanted = is_last_resort(option.candidate.instance) and option.candidate.key != policy.designated
         return is_unwanted or risks[option.abandoned] is not None, False
 
-    has_closed = any(is_closed(option.candidate.instance) for option in options)
-    return sorted(options, key=position) if has_closed else list(options)
+    has_any = any(is_last_resort(option.candidate.instance) for option in options)
+    return sorted(options, key=position) if has_any else list(options)
 
 
 def _why_unsafe(

@@ -11,10 +11,11 @@ from services.cluster_record.required_gtids import logged_on, required_gtids
 from services.model.durability_policy import is_unprotected
 from services.model.gtid_text import format_gtids
 from services.model.holdings import relay_log_caution
-from services.model.instance import Instance
+from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
+from services.model.plurals import name_list
 from services.model.records.departure import DepartureCause
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
@@ -39,6 +40,7 @@ __all__ = [
     "check_required_gtids",
     "missing_required_gtids",
     "no_candidate_advice",
+    "refused_loss_advice",
     "with_relay_log_advice",
 ]
 
@@ -226,11 +228,35 @@ def _why_cannot_supply(holder: Candidate, option: PromotionOption) -> str:
     return f"{key} holds {surplus}, which may have been acknowledged, and cannot supply it: {why}"
 
 
-def accept_loss_advice(failed: InstanceKey) -> str:
+def accept_loss_advice(failed: InstanceKey, first: str = "remove the cause, restore the master") -> str:
     return (
-        "remove the cause, restore the master, or fail over even if transactions are lost: "
+        f"{first}, or fail over even if transactions are lost: "
         f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
     )
+
+
+def refused_loss_advice(frozen: FrozenCluster, risk: Cause | None) -> str:
+    """Say how to get past a refusal. A replica that died with its master may have lost its relay log."""
+    failed = with_latest_departures(frozen)
+    key, holders = failed.key, [peer for peer in frozen.unreachable if risk and peer.key in risk.unreachable]
+    if risk is None or risk.code is not RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES:
+        return accept_loss_advice(key)
+    # If a poll of the master followed the replica's failure, it is known what the replica can have had.
+    bounded = {entry.key for entry in failed.departures if entry.bound.is_known}
+    volatile = [peer for peer in holders if peer.restart_may_lose_relay_log and peer.key not in bounded]
+    if volatile and len(volatile) == len(holders):
+        is_discarded = volatile[0].restart_discards_relay_log
+        why = "a restart discards the relay log" if is_discarded else "sync_relay_log is not 1"
+        names = name_list([peer.key for peer in volatile])
+        is_cut_off = any(peer.last_check_outcome is not CheckOutcome.REFUSED for peer in volatile)
+        reconnect = f"repair the network if {names} is still running, " * is_cut_off
+        futile = f"starting {names} cannot prove that nothing is lost, because {why}"
+        return accept_loss_advice(key, f"{futile}; {reconnect}start the master {key}")
+    if holders:
+        names = name_list([peer.key for peer in holders if peer not in volatile])
+        return accept_loss_advice(key, f"start {names} or the master {key}")
+    is_lost = any(entry.cause is DepartureCause.RELAY_LOG_LOST for entry in failed.departures)
+    return accept_loss_advice(key, f"start the master {key}") if is_lost else accept_loss_advice(key)
 
 
 def with_relay_log_advice(way: str, candidates: Sequence[Candidate]) -> str:

@@ -180,6 +180,7 @@ CONTROLS: Mapping[str, Control] = {
         control_gtid.why_not_skip,
         control_gtid.skip,
         ("its SQL thread stopped with an error",),
+        notes=control_gtid.skip_notes,
     ),
     "gtid-errant-reset-master": Control(
         "Remove errant transactions from the executed GTID set, and delete the binary logs",

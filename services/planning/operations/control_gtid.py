@@ -5,6 +5,7 @@ from __future__ import annotations
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import transactions_missing_on_successor, why_not_comparable
+from services.model.tags import SKIPPED_TRANSACTION
 from services.planning.compatibility import uses_gtid
 from services.planning.operations.control_replication import running_threads, why_not_replica
 from services.planning.operations.control_subject import Subject, step
@@ -19,6 +20,7 @@ __all__ = [
     "inject",
     "reset",
     "skip",
+    "skip_notes",
     "why_not_disable",
     "why_not_enable",
     "why_not_inject",
@@ -89,6 +91,14 @@ def skip(subject: Subject) -> _Steps:
     return (
         step(instance, StepKind.SKIP_TRANSACTION, what),
         step(instance, StepKind.START_REPLICATION, "start replication"),
+    )
+
+
+def skip_notes(subject: Subject) -> tuple[str, ...]:
+    return (
+        f"the data of {subject.instance.key} may then differ from its master's, so it is tagged "
+        f"{SKIPPED_TRANSACTION}: until it is rebuilt or untagged, it is no donor for a rebuild, and is "
+        "promoted only if no other replica has all acknowledged writes",
     )
 
 

@@ -12,7 +12,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.rejoin_state import skipped_transactions, why_not_comparable, written_with_id_of
-from services.model.tags import INCOMPLETE_COPY
+from services.model.tags import INCOMPLETE_COPY, SKIPPED_TRANSACTION
 from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
 from services.model.topology.binlog_readers import may_be_server
 from services.model.topology.merging import has_lossless_settings
@@ -303,6 +303,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         ),
         (donor.downtime_reason == REBUILDING, "is being rebuilt"),
         (donor.has_incomplete_copy, f"has an incomplete copy of the data (once it is complete, run {untag})"),
+        (is_replica and donor.has_skipped_transaction, f"is tagged {SKIPPED_TRANSACTION}"),
         (is_replica and not (donor.replication_running and uses_gtid(donor)), "does not replicate by GTID"),
         (is_replica and donor.master_key != master.key and request.donor == NO_KEY, "is an indirect replica"),
         (is_replica and donor.has_replication_filters, "has replication filters"),

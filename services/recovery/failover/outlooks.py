@@ -44,14 +44,22 @@ class OutlookCache:
 
     async def predict_all(self, topology: Topology, settings: Settings) -> tuple[FailurePrediction, ...]:
         """Return the prediction for each cluster, in order, yielding to the event loop regularly."""
-        entries, began = {}, time.monotonic()
+        predictions, began = [], time.monotonic()
         for cluster in topology.clusters:
-            entries[cluster.name] = await self._get_or_compute(cluster, topology, settings)
+            predictions.append(await self.predict(cluster, topology, settings))
             if time.monotonic() - began > _YIELD_SECONDS:
                 await asyncio.sleep(0)
                 began = time.monotonic()
-        self._cache = entries
-        return tuple(cached.supposed for cached in entries.values())
+        self.keep_only(topology)
+        return tuple(predictions)
+
+    async def predict(self, cluster: Cluster, topology: Topology, settings: Settings) -> FailurePrediction:
+        entry = self._cache[cluster.name] = await self._get_or_compute(cluster, topology, settings)
+        return entry.supposed
+
+    def keep_only(self, topology: Topology) -> None:
+        for name in [name for name in self._cache if topology.cluster_by_name(name) is None]:
+            del self._cache[name]
 
     async def _get_or_compute(self, cluster: Cluster, topology: Topology, settings: Settings) -> _CacheEntry:
         cached, now = self._cache.get(cluster.name), time.monotonic()

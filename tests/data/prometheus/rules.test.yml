@@ -12,8 +12,10 @@ tests:
       - {series: 'orchestray_warnings{job="orchestray", instance="a"}', values: "0x4 2x36"}
       - {series: 'orchestray_cluster_writable{job="orchestray", instance="a", cluster="orders"}', values: "1x4 0x36"}
       - {series: 'orchestray_cluster_writable{job="orchestray", instance="a", cluster="users"}', values: "1x4 0x1 1x35"}
-      - {series: 'orchestray_problems{job="orchestray", instance="a", cluster="orders", code="DeadMaster"}', values: "_x4 1x36"}
-      - {series: 'orchestray_problems{job="orchestray", instance="a", cluster="orders", code="ErrantGTIDStructureWarning"}', values: "1x40"}
+      - {series: 'orchestray_finding{job="orchestray", instance="a", cluster="orders", code="DeadMaster", server="db1:3306", severity="critical", meaning="It is dead."}', values: "_x4 1x36"}
+      - {series: 'orchestray_finding{job="orchestray", instance="a", cluster="orders", code="FailoverHeldBackStructureWarning", severity="warning"}', values: "1x80"}
+      - {series: 'orchestray_finding{job="orchestray", instance="a", cluster="users", code="ReplicaLaggingStructureWarning", severity="warning"}', values: "1x40"}
+      - {series: 'orchestray_cluster_writable{job="orchestray", instance="a", cluster="in-downtime"}', values: "0x40"}
       - {series: 'orchestray_recoveries_unacknowledged{job="orchestray", instance="a", type="DeadMaster", result="failed"}', values: "_x4 1x36"}
       - {series: 'orchestray_recovery_held_back{job="orchestray", instance="a", cluster="orders", reason="master"}', values: "1x80"}
       - {series: 'orchestray_recovery_held_back{job="orchestray", instance="a", cluster="logs", reason="filter"}', values: "1x80"}
@@ -49,32 +51,32 @@ tests:
           - exp_labels: {severity: critical, job: orchestray, cluster: orders}
             exp_annotations:
               summary: "orders takes no writes"
-              description: "Its master is unreachable, read-only or offline. /api/replication-analysis has the reasons."
+              description: "`orchestray show orders` prints the reason and the remedy."
       - eval_time: 3m
         alertname: MySQLProblem
         exp_alerts:
-          - exp_labels: {severity: critical, job: orchestray, cluster: orders, code: DeadMaster}
+          - exp_labels: {severity: critical, job: orchestray, cluster: orders, code: DeadMaster, server: "db1:3306", meaning: "It is dead."}
             exp_annotations:
-              summary: "DeadMaster in orders"
-              description: "It is not being recovered, or the recovery fails. /api/replication-analysis has the reasons."
+              summary: "orders, db1:3306: It is dead."
+              description: "`orchestray show orders` prints the reason and the remedy."
       - eval_time: 2m
         alertname: MySQLRecovered
         exp_alerts:
           - exp_labels: {severity: warning, job: orchestray, type: DeadMaster, result: failed}
             exp_annotations:
               summary: "1 recoveries of DeadMaster, result failed, wait for you"
-              description: "Look at them in /api/audit-recovery, bring the old master back, and acknowledge them."
+              description: "`orchestray show` lists the clusters. Review each recovery, and acknowledge it."
       - eval_time: 16m
         alertname: MySQLNotProtected
         exp_alerts:
           - exp_labels: {severity: warning, job: orchestray, cluster: orders, reason: master}
             exp_annotations:
-              summary: "The master of orders would not be replaced now"
-              description: "Reason: master. `orchestray rehearse orders` has the details."
+              summary: "The master of orders would not be replaced now (reason: master)"
+              description: "`orchestray show orders` prints the reason and the remedy."
       - eval_time: 6m
         alertname: MySQLReplicationLag
         exp_alerts:
           - exp_labels: {severity: warning, job: orchestray, cluster: users}
             exp_annotations:
               summary: "A replica of users is 90 s behind"
-              description: "A failover waits for it if it is promoted."
+              description: "`orchestray show users` prints the reason and the remedy."

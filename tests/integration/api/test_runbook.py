@@ -29,7 +29,8 @@ from tests.support.paths import ROOT
 ROWS = re.findall(
     r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/operate/runbook.md").read_text(), re.MULTILINE
 )
-TESTED = {"no acting node"}  # it has no command; tests/integration/raft/test_three_nodes.py produces it
+TESTED = {"ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID"}
+"""tests/integration/integrations/test_one_verdict.py runs the commands of these."""
 UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
 
 
@@ -55,12 +56,13 @@ def cluster(server_binary):
         yield cluster
 
 
-def test_every_row_has_a_test():
-    assert len(ROWS) == len(TESTED)
+def test_every_row_with_a_command_has_a_test():
+    with_commands = [symptoms for symptoms, action in ROWS if "`orchestray -c" in action]
+    assert [symptoms for symptoms in with_commands if not any(name in symptoms for name in TESTED)] == []
 
 
 @runbook_row("`refused`")
-def test_a_refused_failover_continues_when_the_named_server_starts(cluster, commands):
+def test_a_refused_failover_ends_when_the_master_starts(cluster, commands):
     cluster.start_node(**SETTINGS).wait_settled()
     rows = lose_five_rows(cluster)
     cluster.servers[0].start()
@@ -115,7 +117,7 @@ def test_a_later_failover_does_not_rewrite_an_earlier_refusal(cluster):
     assert cluster.node.api("v2/recoveries")["Recoveries"][-1]["Sentence"].endswith("came back.")
 
 
-@runbook_row("DeadMasterWithoutReplicas")
+@runbook_row("to continue with")
 def test_the_last_replica_is_promoted_manually_if_the_successor_dies_without_replicas(cluster, commands):
     old, new, left = cluster.servers
     rows = rows_of(old)
@@ -182,7 +184,7 @@ def test_an_unreachable_master_is_replaced_on_request(cluster, commands):
     commit(cluster.master(replicas))
 
 
-@runbook_row("will hang")
+@runbook_row("SemiSyncCommitsBlocked")
 def test_commits_continue_without_semi_sync(cluster, commands):
     master, *replicas = cluster.servers
     cluster.start_node(**SETTINGS).wait_settled()
@@ -271,7 +273,7 @@ def test_a_second_writer_is_set_read_only_and_rebuilt(cluster, commands):
     cluster.until(lambda: cluster.source_of(rival) == master.port and rows_of(rival) == rows_of(master), 100)
 
 
-@runbook_row("has lost data")
+@runbook_row("MasterLostData")
 @pytest.mark.parametrize("keeps_backup", [True, False])
 def test_after_a_restore_either_the_masters_or_the_replicas_data_can_be_kept(cluster, commands, keeps_backup):
     master, replica, _ = cluster.servers

@@ -3,12 +3,8 @@
 from __future__ import annotations
 
 import json
-import shutil
-import threading
 import time
 import urllib.request
-from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -20,29 +16,9 @@ from services.host.ports import free_port
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
 from tests.support.nodes.node import http_get, settings_of
-from tests.support.outside.key_value_servers import running_server
+from tests.support.outside.prometheus import prometheus
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
-
-
-@pytest.fixture
-def webhook_receiver() -> Iterator[tuple[str, list[dict[str, Any]]]]:
-    """Yield the URL of a webhook receiver and the list of messages that it receives."""
-    messages: list[dict[str, Any]] = []
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            messages.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-            self.send_response(204)
-            self.end_headers()
-
-        def log_message(self, *arguments: object) -> None: ...
-
-    server = HTTPServer(("127.0.0.1", 0), Handler)
-    threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05}, daemon=True).start()
-    yield f"http://127.0.0.1:{server.server_port}/hook", messages
-    server.shutdown()
-    server.server_close()
 
 
 def _scrape_metrics(url: str) -> dict[tuple[str, ...], float]:
@@ -89,7 +65,6 @@ def test_a_failover_appears_in_metrics_json_logs_and_webhooks(
 
 
 @pytest.mark.long
-@pytest.mark.skipif(not shutil.which("prometheus"), reason="Prometheus is not here")
 def test_each_panel_of_the_dashboard_has_data_in_a_failover(
     make_node: MakeNode, make_topology: MakeTopology, tmp_path: Path
 ) -> None:
@@ -98,14 +73,6 @@ def test_each_panel_of_the_dashboard_has_data_in_a_failover(
     node = make_node(settings_of(topology.accounts.orchestray, topology.master))
     node.configure(FailureHoldDownMilliseconds=3000, RecoveryPeriodBlockSeconds=3600)
     node.start().wait_settled(topology.master, topology.replicas, 90)
-    configuration = {
-        "global": {"scrape_interval": "500ms", "evaluation_interval": "1s"},
-        "rule_files": [str(deploy / "prometheus" / "orchestray.rules.yml")],
-        "scrape_configs": [
-            {"job_name": "orchestray", "static_configs": [{"targets": [f"127.0.0.1:{node.port}"]}]}
-        ],
-    }
-    (tmp_path / "prometheus.yml").write_text(json.dumps(configuration))
     panels, began = json.loads((deploy / "grafana" / "orchestray.json").read_text())["panels"], time.time()
     queries = {target["expr"]: panel["title"] for panel in panels for target in panel.get("targets", ())}
 
@@ -121,12 +88,7 @@ def test_each_panel_of_the_dashboard_has_data_in_a_failover(
     def empty_panels() -> list[str]:
         return [title for query, title in queries.items() if not values(query)]
 
-    options = [
-        "--config.file=prometheus.yml",
-        "--storage.tsdb.path=data",
-        f"--web.listen-address=127.0.0.1:{port}",
-    ]
-    with running_server(tmp_path, port, [str(shutil.which("prometheus")), *options]):
+    with prometheus(tmp_path, port, node.port):
         wait_until(lambda: values("orchestray_leader"), 60)
         topology.master.kill()
         wait_until(lambda: not empty_panels(), 60, empty_panels)

@@ -38,20 +38,20 @@ def why_no_disk() -> str:
 
 
 @contextmanager
-def small_disk(server: MySQLServer) -> Iterator[None]:
-    """Restart the server with its binary logs on a small file system, and kill it after the block."""
-    folder = short_directory()
+def small_disk(server: MySQLServer, option: str = "log-bin") -> Iterator[Path]:
+    """Restart the server with its binary or relay logs on a small file system. Kill it after the block."""
+    folder, base = short_directory(), Path(server.variable(f"{option.replace('-', '_')}_basename")).name
     with _mounted(folder):
         server.stop()
-        index = server.data_directory / "binlog.index"
+        index = server.data_directory / f"{base}.index"
         names = [Path(line).name for line in index.read_text().splitlines()]
         for name in names:
             (folder / name).write_bytes((server.data_directory / name).read_bytes())
         (folder / index.name).write_text("".join(f"{folder / name}\n" for name in names))
-        server.options["log-bin"] = str(folder / "binlog")
+        server.options[option] = str(folder / base)
         server.start()
         try:
-            yield
+            yield folder
         finally:
             server.kill()
     folder.rmdir()

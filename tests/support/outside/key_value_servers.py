@@ -40,7 +40,7 @@ def running_server(folder: Path, port: int, command: list[str]) -> Iterator[None
         process.wait(10)
 
 
-def _require_program(program: str, package: str) -> str:
+def require_program(program: str, package: str) -> str:
     found = shutil.which(program)
     if found is None and os.environ.get("CI") == "true":
         pytest.fail(f"{program} is not here: scripts/install-test-packages installs {package}")
@@ -72,7 +72,7 @@ def etcd(folder: Path, tls: TlsFiles | None = None) -> Iterator[str]:
     port, peer_port = free_port(), free_port()
     url = f"{'https' if tls else 'http'}://127.0.0.1:{port}"
     command = [
-        _require_program("etcd", "etcd-server"), "--data-dir", str(folder / "etcd"),
+        require_program("etcd", "etcd-server"), "--data-dir", str(folder / "etcd"),
         "--listen-client-urls", url, "--advertise-client-urls", url,
         "--listen-peer-urls", f"http://127.0.0.1:{peer_port}",
         "--initial-advertise-peer-urls", f"http://127.0.0.1:{peer_port}",

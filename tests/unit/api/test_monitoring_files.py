@@ -13,8 +13,10 @@ from typing import Any
 
 import httpx
 import pytest
+import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from services.analysis.catalog import CATALOG
 from services.leadership.raft.status import FOLLOWER, MemberStatus
 from services.model.instance import CheckOutcome
 from tests.support.hosts.certificates import Authority
@@ -38,7 +40,7 @@ def _texts(value: Any) -> Iterator[str]:
 
 
 def _rules() -> list[str]:
-    return re.findall(r"^ +expr: (.+)$", RULES.read_text(encoding="utf-8"), re.MULTILINE)
+    return list(_texts(yaml.safe_load(RULES.read_text(encoding="utf-8"))))
 
 
 def _queries() -> list[str]:
@@ -65,7 +67,7 @@ async def labels(node: MemoryNode, http: httpx.AsyncClient, tmp_path: Path) -> d
 
 
 async def test_every_metric_and_label_exists(labels: dict[str, set[str]]) -> None:
-    assert len(_rules()) == 9
+    assert len(_rules()) == 10
     assert len(_queries()) > 20
     for query in (*_rules(), *_queries()):
         names = set(NAME.findall(query))
@@ -86,13 +88,43 @@ async def test_the_documentation_lists_every_metric(labels: dict[str, set[str]])
     assert set(NAME.findall(text)) - families - {"orchestray_rules"} == set()
 
 
-def test_the_alert_rules_pass_promtool_check_and_test(tmp_path: Path) -> None:
+def _run_promtool(*words: object) -> None:
     promtool = shutil.which("promtool")
     if promtool is None:
         pytest.skip("promtool is not here (on Debian: apt-get install prometheus)")
+    done = subprocess.run(
+        [promtool, *map(str, words)], capture_output=True, text=True, timeout=60, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_alert_rules_pass_promtool_check_and_test(tmp_path: Path) -> None:
     template = (ROOT / "tests" / "data" / "prometheus" / "rules.test.yml").read_text(encoding="utf-8")
     test = tmp_path / "rules.test.yml"
     test.write_text(template.replace("[RULES]", f"[{RULES}]"), encoding="utf-8")
-    for words in (["check", "rules", str(RULES)], ["test", "rules", str(test)]):
-        done = subprocess.run([promtool, *words], capture_output=True, text=True, timeout=60, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
+    _run_promtool("check", "rules", RULES)
+    _run_promtool("test", "rules", test)
+
+
+def test_each_finding_fires_one_alert_of_its_severity(tmp_path: Path) -> None:
+    """Each code gets a cluster of its own. A code that no rule knows stands for a future one."""
+    severities = {code.value: str(row.consequence.severity) for code, row in CATALOG.items()}
+    series, expected = [], []
+    for code, severity in {**severities, "FutureStructureWarning": "warning"}.items():
+        cluster = f'job="orchestray", cluster="{code}"'
+        series += [
+            f'orchestray_finding{{{cluster}, code="{code}", server="db1:3306", severity="{severity}"}}',
+            f'orchestray_recovery_held_back{{{cluster}, reason="blocked"}}',
+            f"orchestray_replication_lag_seconds{{{cluster}}}",
+        ]
+        if severity != "info":
+            expected.append({"labels": f'{{cluster="{code}", severity="{severity}"}}', "value": 1})
+    query = 'count by (cluster, severity) (ALERTS{alertstate="firing"})'
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": "1x20"} for name in series],
+        "promql_expr_test": [{"expr": query, "eval_time": "17m", "exp_samples": expected}],
+    }
+    test = tmp_path / "findings.test.yml"
+    test.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case]}), encoding="utf-8")
+    _run_promtool("test", "rules", test)

@@ -4,14 +4,13 @@ import { Mark } from '../../marks.js';
 import { Named } from '../../parts.js';
 import { Link, path } from '../../router.js';
 import { hintOf, useStore } from '../../store.js';
-import { byName, idOf } from '../../tree/layout.js';
+import { idOf } from '../../tree/layout.js';
 import { many } from '../../words.js';
 import { Heir } from '../overview/row.js';
-import { Acts, Group } from './parts.js';
+import { Acts, Group, Remedy, sentence } from './parts.js';
 import { Record } from './record.js';
 
 const SHOWN = 8;
-const WORST = ['down', 'warn', 'run', 'left'];
 
 /** Would a recovery begin by itself? @param {ClusterState} cluster @param {boolean} isOn */
 function whether({ RecoveriesOff, RecoveriesOffDetail, HeldBackBy, IsBlocked }, isOn) {
@@ -20,10 +19,18 @@ function whether({ RecoveriesOff, RecoveriesOffDetail, HeldBackBy, IsBlocked }, 
   return RecoveriesOff ? `Off ${RecoveriesOffDetail}`.trim() : HeldBackBy ? html`Held back<span class="why"><${Named} text=${HeldBackBy} /></span>` : 'On';
 }
 
+/** @param {{ finding: Finding, server?: ServerState, choose: (server: ServerState) => void }} props */
+function FindingItem({ finding, server, choose }) {
+  const tone = finding.Severity === 'critical' ? 'down' : 'warn';
+  return html`<button class=${`finding tone-${tone}`} data-code=${finding.Code} onClick=${() => server && choose(server)}><${Mark} name=${tone} /><span><${Named} text=${sentence(finding.Reason)} /></span></button>
+    <${Remedy} finding=${finding} />`;
+}
+
 /** @param {{ tree: Tree, plans: import('./parts.js').Plans, choose: (server: ServerState) => void, center: string, setCenter: (name: string) => void }} props */
 export function AboutCluster({ tree: { cluster, servers }, plans, choose, center, setCenter }) {
   const isOn = useStore((state) => state.standing?.RecoveriesEnabled !== false);
-  const wrong = servers.filter((one) => WORST.includes(one.Tone)).sort((a, b) => WORST.indexOf(a.Tone) - WORST.indexOf(b.Tone) || Number(b.Applier === 'stopped') - Number(a.Applier === 'stopped') || byName(a, b));
+  const wrong = cluster.Findings.filter((one) => one.Severity !== 'info');
+  const serverOf = (/** @type {Finding} */ finding) => servers.find((one) => idOf(one.InstanceKey) === idOf(finding.InstanceKey));
   /** @type {Map<string, number>} */
   const centers = new Map();
   for (const one of servers) if (one.DataCenter) centers.set(one.DataCenter, (centers.get(one.DataCenter) || 0) + 1);
@@ -31,8 +38,8 @@ export function AboutCluster({ tree: { cluster, servers }, plans, choose, center
   const actions = plans ? plans.clusterActions(cluster) : [];
   const { Word, Detail, Sentence } = cluster.Protection;
   return html`<h2 class="unseen">About ${hintOf(cluster)}</h2>
-    ${wrong.length > 0 && html`<section class="findings"><h3>What is wrong</h3>${wrong.slice(0, SHOWN).map((one) => html`<button key=${idOf(one.InstanceKey)} class=${`finding tone-${one.Tone}`} onClick=${() => choose(one)}><${Mark} name=${one.Tone} /><span><${Named} text=${one.Sentence || one.Brief} /></span></button>`)}
-      ${wrong.length > SHOWN && html`<p class="note">${many(wrong.length - SHOWN, 'more server')}: they stand out in the tree.</p>`}</section>`}
+    ${wrong.length > 0 && html`<section class="findings"><h3>What is wrong</h3>${wrong.slice(0, SHOWN).map((one) => html`<${FindingItem} key=${`${one.Code} ${idOf(one.InstanceKey)}`} finding=${one} server=${serverOf(one)} choose=${choose} />`)}
+      ${cluster.CountFindings > SHOWN && html`<p class="note">${many(cluster.CountFindings - SHOWN, 'more finding')}: their servers stand out in the tree.</p>`}</section>`}
     <section class="answer"><h3>${cluster.Rank < 2 ? 'Now' : 'If the master died now'}</h3><${Heir} cluster=${cluster} />
       <${Link} class="more" to=${isOver ? path('recovery', cluster.RecoveryUID) : path('rehearsal', hintOf(cluster))}>${isOver ? 'See the recovery' : 'Details'}</${Link}></section>
     <${Group} title="Cluster" plans=${plans} rows=${[

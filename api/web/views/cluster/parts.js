@@ -1,5 +1,6 @@
 /* Parts of the panels beside the tree. */
 import { html, useEffect, useState } from '../../kit.js';
+import { Named } from '../../parts.js';
 import { plans } from '../../plans.js';
 import { useWhyNot } from '../../store.js';
 
@@ -24,3 +25,9 @@ export const Acts = ({ plans: { ask } = { ask: () => {} }, actions }) => html`${
 export const Group = ({ title, plans: dialogs, actions = [], rows }) => html`<section class="group"><h3>${title}<span class="beside"><${Acts} plans=${dialogs || undefined} actions=${actions.slice(0, 1)} /></span></h3>
   <dl>${rows.filter(Boolean).map((row) => { const [name, value, tone] = /** @type {[string, any, string?]} */ (row); return html`<div key=${name} class=${tone ? `tone-${tone}` : ''}><dt>${name}</dt><dd>${value}</dd></div>`; })}</dl>
   ${actions.length > 1 && html`<div class="actions"><${Acts} plans=${dialogs || undefined} actions=${actions.slice(1)} /></div>`}</section>`;
+
+/** A clause as a sentence. A server's name keeps its case. @param {string} text */
+export const sentence = (text) => `${text.replace(/^[a-z](?=[a-z]*[ ,])/, (letter) => letter.toUpperCase())}.`;
+
+/** @param {{ finding: Finding }} props */
+export const Remedy = ({ finding }) => html`<p class="remedy"><${Named} text=${sentence(finding.Remedy)} /></p>`;

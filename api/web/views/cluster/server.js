@@ -6,7 +6,7 @@ import { useStore } from '../../store.js';
 import { isLate, lagWords } from '../../tree/card.js';
 import { idOf } from '../../tree/layout.js';
 import { clock, count, day, many, now, parse, span } from '../../words.js';
-import { Acts, Group } from './parts.js';
+import { Acts, Group, Remedy } from './parts.js';
 
 /** @type {Record<string, string>} */
 const RUNS = { running: 'Running', stopped: 'Stopped', connecting: 'Connecting', unknown: 'Unknown', '': 'Unknown' };
@@ -40,10 +40,12 @@ export function AboutServer({ server, tree, plans, close }) {
   const moving = useMoving(server);
   const seen = parse(moving.LastSeen);
   const until = downtime ? parse(downtime.EndsAt) : 0;
+  const finding = tree.cluster.Findings.find((one) => one.Severity !== 'info' && idOf(one.InstanceKey) === idOf(server.InstanceKey));
   const [first, ...more] = of('server');
   return html`<header><div><h2 title=${idOf(server.InstanceKey)}>${server.Name}</h2><p>${roleWords(server.Role)} ${server.CountReplicas > 0 && `${many(server.CountReplicas, 'server replicates', 'servers replicate')} from it.`}</p></div>
       <button class="quiet" aria-label="Close" title="Close (Esc)" onClick=${close}><${Icon} name="close" /></button></header>
     ${server.Tone !== 'ok' && html`<div class=${`problem tone-${server.Tone}`}><${Mark} name=${server.Tone} /><div><p><${Named} text=${server.Sentence || server.Brief} /></p>${server.Error && html`<code tabindex="0">${server.Error}</code>`}
+      ${finding && html`<${Remedy} finding=${finding} />`}
       ${of('problem').length > 0 && html`<div class="actions"><${Acts} plans=${plans} actions=${of('problem')} /></div>`}</div></div>`}
     ${of('move').length > 0 && html`<div class="actions"><${Acts} plans=${plans} actions=${of('move')} /></div>`}
     ${server.SourceKey.Port > 0 && html`<${Group} title="Replication" plans=${plans} actions=${of('replication')} rows=${[

@@ -1,0 +1,90 @@
+"""Turns the prediction of a cluster's next failover into findings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from services.analysis.codes import AnalysisCode
+from services.analysis.finding import Finding, from_message
+from services.model.instance import Instance
+from services.planning.failover.survival import OutagePrediction, Outcome
+from services.planning.plan import FailoverPlan, Refusal
+
+__all__ = ["NO_PROSPECT", "Holdup", "Prospect", "group_survivors", "held_back_findings", "successor_findings"]
+
+_CHOSEN = frozenset({"filter", "ignored", "observe", "downtime"})
+"""The kinds of holdup that an operator has configured."""
+_REPORTED_ELSEWHERE = frozenset({"replicas", "unknown", "fragment", "kind"})
+
+
+class Holdup(NamedTuple):
+    """A reason why no automatic failover would start. A pause with an end is planned work."""
+
+    kind: str
+    text: str
+    fix: str = ""
+    is_planned: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Prospect:
+    """What would happen if the master died now."""
+
+    decided: FailoverPlan | Refusal | None = None
+    outage: OutagePrediction | None = None
+    holdups: tuple[Holdup, ...] = ()
+
+
+NO_PROSPECT = Prospect()
+
+
+def group_survivors(master: Instance, servers: Sequence[Instance]) -> list[Instance]:
+    """Return the members that could elect a primary after this one, or none if they would be no majority."""
+    members = [peer for peer in servers if peer.replication_group_name == master.replication_group_name]
+    online = (peer for peer in members if peer.replication_group_member_state == "ONLINE")
+    survivors = [peer for peer in online if peer.key != master.key and peer.is_last_check_valid]
+    return survivors if len(survivors) * 2 > len(members) else []
+
+
+def successor_findings(
+    master: Instance, servers: Sequence[Instance], prospect: Prospect
+) -> Iterator[Finding]:
+    """Yield a finding if the next failover would be refused, or would leave applications unable to write."""
+    key, outage, decided = master.key, prospect.outage, prospect.decided
+    if master.is_group_member:
+        if len(servers) > 1 and not group_survivors(master, servers):
+            text = f"if {key} died, its group would have no majority: start or add a member"
+            yield from_message(AnalysisCode.NO_SUCCESSOR, key, text)
+        return
+    is_unwanted = any(holdup.kind in ("filter", "ignored") for holdup in prospect.holdups)
+    if decided is None or outage is None or outage.outcome is not Outcome.NEEDS_HUMAN or is_unwanted:
+        return
+    if isinstance(decided, Refusal):
+        reason = f"if {key} died, no replica would be promoted: {decided.reason}"
+        yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, outage.fix, label="no successor")
+    elif decided.closed:
+        reason = f"if {key} died, its successor would be unusable: {decided.closed}"
+        yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, outage.fix, label="no usable successor")
+    else:
+        reason = f"if {key} died, {decided.successor} would be promoted, but its commits would hang"
+        has_broken = any(peer.key != key and not _works(peer) for peer in servers)
+        fix = f"repair the other replicas, or {outage.fix}" if has_broken else outage.fix
+        detail = "too few semi-sync replicas would be left"
+        label = "writes would hang after a failover"
+        yield Finding(AnalysisCode.FAILOVER_BLOCKS_WRITES, key, reason, fix, detail, label)
+
+
+def _works(replica: Instance) -> bool:
+    return replica.is_last_check_valid and replica.replication_running
+
+
+def held_back_findings(master: Instance, prospect: Prospect) -> Iterator[Finding]:
+    """Yield a finding if no automatic failover would start, unless the operator has chosen that."""
+    holdups = [holdup for holdup in prospect.holdups if holdup.kind not in _REPORTED_ELSEWHERE]
+    is_chosen = any(holdup.kind in _CHOSEN or holdup.is_planned for holdup in holdups)
+    if not holdups or is_chosen or prospect.decided is None or master.is_group_member:
+        return
+    text = ": ".join(filter(None, (f"if {master.key} died, no failover would start", *holdups[0][1:3])))
+    yield from_message(AnalysisCode.FAILOVER_HELD_BACK, master.key, text, label="no automatic failover")

@@ -1,0 +1,66 @@
+"""Drops the findings that a downtime, a maintenance or a running operation explains."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from services.analysis.catalog import Consequence, Severity
+from services.analysis.codes import AnalysisCode
+from services.analysis.finding import Finding
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
+
+__all__ = ["NO_WORK", "PlannedWork"]
+
+_Code = AnalysisCode
+_NEVER_PLANNED = frozenset(
+    {
+        _Code.SECOND_WRITER, _Code.MASTER_LOST_DATA, _Code.COMMITS_BLOCKED, _Code.LOCKED_SEMI_SYNC_MASTER,
+        _Code.MASTER_WITH_STUCK_COMMITS,
+    }
+)  # fmt: skip
+"""No downtime explains these: clients are waiting for a master that is up, or data is being damaged."""
+_NOT_BY_REPLICAS = frozenset({_Code.MISSING_PRIVILEGES, _Code.FAILOVER_HELD_BACK})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PlannedWork:
+    """The operations that are running in a cluster. Downtimes and maintenance are read from its servers."""
+
+    is_switching: bool = False
+    """Whether a takeover or a failover is changing the roles of the servers."""
+    subjects: frozenset[InstanceKey] = frozenset()
+    """The servers that are being moved, rejoined or rebuilt."""
+
+    def unexplained(
+        self, findings: Iterable[Finding], master: Instance | None, servers: Sequence[Instance]
+    ) -> Iterator[Finding]:
+        away = self.subjects | {peer.key for peer in servers if peer.maintenance or _is_in_downtime(peer)}
+        # A replica that can neither be promoted nor acknowledge is not missed.
+        is_short = any(
+            server.key in away and not (server.sql_delay_seconds or server.has_replication_filters)
+            for server in servers
+        )
+        for finding in findings:
+            if finding.severity is Severity.CRITICAL:
+                is_explained = finding.code not in _NEVER_PLANNED and (
+                    (master is not None and finding.server == master.key and _is_in_downtime(master))
+                    or (self.is_switching and finding.code is _Code.NO_WRITEABLE_MASTER)
+                )
+            else:
+                is_missed = (
+                    finding.consequence is Consequence.FAILOVER and finding.code not in _NOT_BY_REPLICAS
+                )
+                is_explained = self.is_switching or finding.server in away or (is_short and is_missed)
+            if not is_explained:
+                yield finding
+
+
+def _is_in_downtime(server: Instance) -> bool:
+    """Return whether an operator began the downtime. That of a rebuild remains after the rebuild fails."""
+    return server.is_downtimed and server.downtime_reason not in (LOST_IN_RECOVERY, REBUILDING)
+
+
+NO_WORK = PlannedWork()

@@ -1,0 +1,162 @@
+"""Finds the replicas and group members that are not doing their job."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from services.analysis.codes import AnalysisCode
+from services.analysis.finding import Finding, from_message
+from services.analysis.gaps import writable_replica_warning
+from services.analysis.policy import AnalysisPolicy
+from services.analysis.replication_errors import (
+    applier_error,
+    means_different_data,
+    receiver_error,
+    without_passwords,
+)
+from services.model.channel import OFFLINE_ERRNOS, Channel, ThreadState
+from services.model.gtid_text import format_gtids, parse_gtids
+from services.model.holdings import relay_log_caution
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import NO_KEY
+from services.model.plurals import pluralize
+from services.model.rejoin_state import errant_or_extra_gtids, rebuild_advice
+from services.model.tags import SKIPPED_TRANSACTION
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.model.topology.tree import Topology
+
+__all__ = ["data_findings", "failed_check", "replication_findings", "unreachable_finding"]
+
+_Code = AnalysisCode
+_CHECK_FAILURES = {
+    CheckOutcome.DENIED: (
+        "refuses orchestray's login",
+        "correct the account there, or MySQLTopologyPassword",
+    ),
+    CheckOutcome.NOT_MYSQL: ("is not a MySQL server", "correct its report_port"),
+    CheckOutcome.UNRESOLVED: ("has a name that does not resolve", "correct DNS, or its report_host"),
+}
+_LOGIN_ERRNOS = frozenset({1045, 1130, 1862, 2061, 3118})
+
+
+def failed_check(server: Instance) -> tuple[str, str, str]:
+    """Return a label, a reason and a remedy for a server whose last check failed."""
+    outcome, seen = server.last_check_outcome, server.last_seen_timestamp
+    if outcome.has_replied or outcome in _CHECK_FAILURES:
+        problem, fix = _CHECK_FAILURES.get(
+            outcome, ("is reachable, but cannot be read", "correct that error")
+        )
+        return problem, f"{server.key} {problem}", fix
+    state = f"has been unreachable since {seen}" if seen else "is unreachable"
+    fix = "start it" if outcome is CheckOutcome.REFUSED else "start it, or repair the network"
+    return f"unreachable since {seen}" if seen else "unreachable", f"{server.key} {state}", fix
+
+
+def unreachable_finding(server: Instance) -> Finding:
+    label, reason, fix = failed_check(server)
+    if not server.last_check_outcome.has_replied:
+        fix += f"; if it is gone for good, run `orchestray -c forget -i {server.key}`"
+    return Finding(_Code.REPLICA_DOWN, server.key, reason, fix, server.last_check_error, label)
+
+
+def replication_findings(server: Instance, topology: Topology, policy: AnalysisPolicy) -> Iterator[Finding]:
+    """Yield the findings about the threads, the lag and the group state of a reachable server."""
+    key = server.key
+    if server.is_replica or (server.source_channels and server.leftover_source == NO_KEY):
+        for channel in server.source_channels if server.has_several_sources else (server,):
+            if found := _thread_finding(server, channel, topology):
+                yield found
+    if server.replication_group_name and (state := server.replication_group_member_state) != "ONLINE":
+        text = f"{key} is {state.lower() or 'not online'} in its group"
+        yield from_message(_Code.GROUP_MEMBER_OFFLINE, key, text, label=f"group member, {state.lower()}")
+    if (lag := server.effective_lag or 0) > policy.reasonable_replication_lag_seconds:
+        beyond = ", beyond its configured delay" if server.sql_delay_seconds else ""
+        fix = "look for a long transaction, a lock (SHOW PROCESSLIST) or a slow disk there"
+        yield Finding(
+            _Code.REPLICA_LAGGING, key, f"{key} is {lag} s behind{beyond}", fix, "", f"{lag} s behind"
+        )
+    if text := writable_replica_warning(server, topology):
+        yield from_message(_Code.WRITABLE_REPLICA, key, text, label="writable replica")
+
+
+def _thread_finding(server: Instance, channel: Instance | Channel, topology: Topology) -> Finding | None:
+    key, start = server.key, f"`orchestray -c start-replica -i {server.key}`"
+    if channel.waits_for_disk_space:
+        reason = f"replication on {key} is waiting for disk space"
+        fix = "free space in the directories of its relay logs and binary logs; it then continues by itself"
+        return Finding(_Code.REPLICA_FAILED, key, reason, fix, label="waiting for disk space")
+    if channel.applier_state is not ThreadState.RUNNING and (why := applier_error(channel)):
+        retry = f"correct the cause and run {start}"
+        fix = f"{rebuild_advice(server)}; or {retry}"
+        if not means_different_data(channel):
+            fix = f"{retry}; or else {rebuild_advice(server)}"
+        fix = "; ".join(filter(None, (fix, relay_log_caution(server))))
+        detail = f"error {channel.last_sql_errno}: {without_passwords(channel.last_sql_error)}"
+        reason = f"the SQL thread of {key} has failed: {why}"
+        return Finding(_Code.REPLICA_FAILED, key, reason, fix, detail, f"stopped: {why}")
+    return None if _is_source_to_blame(channel, topology) else _idle_thread_finding(server, channel)
+
+
+def _idle_thread_finding(server: Instance, channel: Instance | Channel) -> Finding | None:
+    key, start = server.key, f"`orchestray -c start-replica -i {server.key}`"
+    if channel.receiver_state is not ThreadState.RUNNING and (why := receiver_error(channel)):
+        return _receiver_finding(server, channel, why)
+    threads = {"IO": channel.receiver_state, "SQL": channel.applier_state}
+    if stopped := [name for name, state in threads.items() if state is ThreadState.STOPPED]:
+        what = f"the {stopped[0]} thread of" if len(stopped) == 1 else "replication on"
+        if channel.master_key.is_detached:
+            start = f"`orchestray -c reattach-replica -i {key}`"
+        return Finding(_Code.REPLICA_STOPPED, key, f"{what} {key} was stopped", f"run {start}", "", "stopped")
+    if channel.receiver_state is ThreadState.OTHER:
+        return _receiver_finding(server, channel, "it is still connecting")
+    return None
+
+
+def _is_source_to_blame(channel: Instance | Channel, topology: Topology) -> bool:
+    """Return whether the source's own finding explains the IO thread. A failover stops that thread."""
+    source = topology.instances.get(channel.master_key)
+    if source is None:
+        return False
+    is_down = source.last_check_outcome.is_connection_failure and not source.may_be_waiting_for_ack
+    is_restarting = source.is_downtimed and source.downtime_reason != LOST_IN_RECOVERY
+    is_retrying = channel.receiver_state is ThreadState.OTHER
+    return is_down or (is_retrying and is_restarting)
+
+
+def _receiver_finding(server: Instance, channel: Instance | Channel, why: str) -> Finding:
+    key, source, errno = server.key, channel.master_key, channel.last_io_errno
+    # A thread that is connecting retries only once a minute by default.
+    command = "restart-replica" if channel.receiver_state is ThreadState.OTHER else "start-replica"
+    first = "correct the cause"
+    if source.is_detached:
+        first, command, why = "make sure that it may follow again", "reattach-replica", "it was detached"
+    elif errno in _LOGIN_ERRNOS:
+        first = f"correct the replication account on {source}, or the password in the channel of {key}"
+    elif errno in OFFLINE_ERRNOS:
+        first, why = f"turn offline_mode off on {source}", "the source is in offline_mode"
+    detail = f"error {errno}: {without_passwords(channel.last_io_error)}" if channel.last_io_error else ""
+    fix = f"{first}, then run `orchestray -c {command} -i {key}`"
+    reason = f"{key} cannot replicate from {source}: {why}"
+    return Finding(_Code.REPLICA_FAILED, key, reason, fix, detail, f"IO thread: {why}")
+
+
+def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding]:
+    """Yield the findings about a server whose data may differ. The remedy that copies comes first."""
+    key = server.key
+    if errant := errant_or_extra_gtids(server, master):
+        gtids = parse_gtids(errant, mariadb=server.is_mariadb)
+        # A MariaDB GTID state shows only the last transaction of each server.
+        amount = "errant transactions" if server.is_mariadb else pluralize(gtids.count, "errant transaction")
+        fix = f"find them with `orchestray -c locate-gtid-errant -i {key}`, and {rebuild_advice(server)}"
+        if not server.is_mariadb and server.replication_running:
+            fix += (
+                f"; or, only if they changed no data, run `orchestray -c gtid-errant-inject-empty -i {key}`"
+            )
+        yield Finding(_Code.ERRANT_GTID, key, f"{key} has {amount}", fix, format_gtids(gtids), amount)
+    if server.has_skipped_transaction:
+        untag = f"`orchestray -c untag -i {key} --tag {SKIPPED_TRANSACTION}`"
+        fix = f"once you have compared the data and removed any difference, run {untag}"
+        if master is None or master.key != key:
+            fix = f"{rebuild_advice(server)}; or, {fix}"
+        reason = f"{key} has skipped a transaction, so its data may differ from that of the other servers"
+        yield Finding(_Code.REPLICA_DIFFERS, key, reason, fix, label="skipped a transaction")

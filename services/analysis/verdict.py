@@ -1,0 +1,198 @@
+"""Decides what is wrong with a cluster. The log, the alerts, the client and the page only render the result.
+
+The verdict has four sources: the entries of `services.analysis.report`, which also drive recoveries, the
+rules for single servers, the rules for the writer, and the outlook. It then drops what planned work or a
+worse finding explains. Nothing here starts a recovery or runs a hook.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from services.analysis.catalog import CATALOG, Consequence, Severity
+from services.analysis.codes import AnalysisCode
+from services.analysis.families import Family
+from services.analysis.finding import Finding, from_message, split_message
+from services.analysis.master_findings import detached_findings, writer_findings
+from services.analysis.outlook_findings import NO_PROSPECT, Prospect, held_back_findings, successor_findings
+from services.analysis.planned_work import NO_WORK, PlannedWork
+from services.analysis.policy import AnalysisPolicy
+from services.analysis.report import ReplicationAnalysis
+from services.analysis.server_findings import (
+    data_findings,
+    failed_check,
+    replication_findings,
+    unreachable_finding,
+)
+from services.model.instance import CheckOutcome, Instance
+from services.model.keys import InstanceKey
+from services.model.topology.tree import Topology
+from services.planning.fitness import is_offline
+from services.planning.plan import Refusal
+
+__all__ = ["Verdict", "judge"]
+
+_Code = AnalysisCode
+_ORDER = {code: number for number, code in enumerate(CATALOG)}
+_REPLACED = frozenset(
+    {
+        _Code.ERRANT_GTID, _Code.WRITABLE_REPLICA, _Code.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER,
+        _Code.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS, _Code.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS,
+    }
+)  # fmt: skip
+"""The codes of entries for which another rule is more exact, or names the server that is affected."""
+_ABOUT_DETACHED = frozenset({_Code.SECOND_WRITER, _Code.DETACHED_MEMBER})
+_EXPLAINS = {
+    _Code.REPLICA_FAILED: (_Code.LOST_REPLICA,),
+    _Code.REPLICA_STOPPED: (_Code.LOST_REPLICA, _Code.DEPOSED_MASTER),
+    _Code.REPLICA_LAGGING: (_Code.APPLIER_BLOCKED, _Code.REPLICA_FAILED, _Code.REPLICA_STOPPED),
+    _Code.WRITABLE_REPLICA: (_Code.EXTERNAL_SOURCE, _Code.SECOND_WRITER),
+    _Code.COMMITS_BLOCKED: (_Code.MASTER_WITH_STUCK_COMMITS, _Code.LOCKED_SEMI_SYNC_MASTER),
+    _Code.NO_SUCCESSOR: (_Code.UNPROTECTED_MASTER,),
+}
+"""For a code, the findings on the same server that make it redundant."""
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    findings: tuple[Finding, ...] = ()
+    """The worst comes first."""
+
+    @property
+    def severity(self) -> Severity:
+        return self.findings[0].severity if self.findings else Severity.INFO
+
+    @property
+    def troubles(self) -> tuple[Finding, ...]:
+        """The findings that raise an alert."""
+        return tuple(finding for finding in self.findings if finding.severity > Severity.INFO)
+
+
+def judge(
+    family: Family,
+    topology: Topology,
+    entries: Mapping[InstanceKey, ReplicationAnalysis],
+    policy: AnalysisPolicy,
+    *,
+    prospect: Prospect = NO_PROSPECT,
+    work: PlannedWork = NO_WORK,
+) -> Verdict:
+    """Return a cluster's findings. `services.analysis.remedies` checks their commands."""
+    servers = family.servers(topology)
+    master = topology.instances.get(family.cluster.master_key)
+    found = [
+        *_entry_findings(family, servers, entries, prospect),
+        *_server_findings(family, master, servers, topology, policy),
+    ]
+    if master is not None and master.last_check_outcome is not CheckOutcome.UNKNOWN:
+        found[:0] = detached_findings(family, master, topology, policy)
+        if master.is_last_check_valid or not _has_failure_code(entries.get(master.key)):
+            found += writer_findings(family, master, servers, topology)
+        if master.is_last_check_valid and not is_offline(master):
+            found += (*successor_findings(master, servers, prospect), *held_back_findings(master, prospect))
+    kept = _without_redundant(found, master, servers)
+    return Verdict(tuple(work.unexplained(kept, master, servers)))
+
+
+def _has_failure_code(entry: ReplicationAnalysis | None) -> bool:
+    """Return whether the entry of an unreachable master already says how that affects writes."""
+    row = CATALOG.get(entry.analysis) if entry is not None else None
+    return row is not None and row.consequence.severity is Severity.CRITICAL
+
+
+def _entry_findings(
+    family: Family,
+    servers: Iterable[Instance],
+    entries: Mapping[InstanceKey, ReplicationAnalysis],
+    prospect: Prospect,
+) -> Iterator[Finding]:
+    cluster = family.cluster
+    for server in servers:
+        if (entry := entries.get(server.key)) is None:
+            continue
+        advice = dict(entry.advice)
+        if server.cluster_name != cluster.name or cluster.is_fragment:
+            # Outside the master's tree, a root only looks like a master.
+            if _Code.LOST_REPLICA in advice and not cluster.is_fragment:
+                yield from_message(_Code.LOST_REPLICA, server.key, advice[_Code.LOST_REPLICA])
+            continue
+        if entry.analysis not in (_Code.NO_PROBLEM, *_REPLACED, *entry.structure_analysis):
+            yield _failure_finding(
+                server, entry, prospect if server.key == cluster.master_key else NO_PROSPECT
+            )
+        for code in entry.structure_analysis:
+            # The detached server that such a warning names has a finding of its own.
+            is_covered = code in _ABOUT_DETACHED and family.detached and server.is_last_check_valid
+            if code not in _REPLACED and not is_covered:
+                yield from_message(code, server.key, advice.get(code) or entry.remedy)
+
+
+def _failure_finding(server: Instance, entry: ReplicationAnalysis, prospect: Prospect) -> Finding:
+    """Describe one of orchestrator's failures, with what keeps it from being recovered."""
+    label, reason = "", f"{server.key}: {entry.description[:1].lower()}{entry.description[1:]}"
+    if not server.is_last_check_valid and entry.analysis is not _Code.MASTER_WITH_STUCK_COMMITS:
+        label, reason, _ = failed_check(server)
+    is_dead = CATALOG[entry.analysis].consequence is Consequence.NO_MASTER
+    obstacles = entry.obstacles or (_predicted_obstacles(prospect) if is_dead else ())
+    causes, fixes = zip(*map(split_message, ("", *obstacles)), strict=True)
+    if why := "; ".join(filter(None, causes)):
+        reason = f"{reason}, and is not recovered: {why}"
+    notes = list(map(split_message, entry.evidence))
+    is_about_replicas = CATALOG[entry.analysis].consequence is Consequence.FAILOVER
+    remedies = (*fixes, *(fix for _, fix in notes), "" if is_about_replicas else entry.remedy)
+    general = from_message(entry.analysis, server.key, "")
+    remedy = "; ".join(dict.fromkeys(filter(None, remedies))) or general.remedy
+    detail = "; ".join(filter(None, (cause for cause, _ in notes)))
+    return replace(general, reason=reason, remedy=remedy, detail=detail, label=label)
+
+
+def _predicted_obstacles(prospect: Prospect) -> tuple[str, ...]:
+    """Return why a dead master is not replaced. Only the leader knows what the real attempt found."""
+    if prospect.holdups:
+        return (": ".join(filter(None, (prospect.holdups[0].text, prospect.holdups[0].fix))),)
+    refusal = prospect.decided
+    return ("; ".join(filter(None, (refusal.reason, refusal.way))),) if isinstance(refusal, Refusal) else ()
+
+
+def _server_findings(
+    family: Family,
+    master: Instance | None,
+    servers: Iterable[Instance],
+    topology: Topology,
+    policy: AnalysisPolicy,
+) -> Iterator[Finding]:
+    roots = {tree.master_key for tree in family.trees}
+    for server in servers:
+        if server.last_check_outcome is CheckOutcome.UNKNOWN or policy.ignores_problems(server.key):
+            continue
+        if not server.is_last_check_valid:
+            yield from () if server.key in roots else [unreachable_finding(server)]
+        elif server.cluster_name == family.cluster.name:
+            yield from replication_findings(server, topology, policy)
+            yield from data_findings(server, master)
+
+
+def _without_redundant(
+    found: Iterable[Finding], master: Instance | None, servers: Sequence[Instance]
+) -> list[Finding]:
+    """Sort the findings, and keep the first for each code and server unless another one explains it."""
+    serves = any(server.serves_group for server in servers)
+    unique: dict[tuple[AnalysisCode, InstanceKey], Finding] = {}
+    for finding in found:
+        is_minority = finding.code is _Code.GROUP_QUORUM_LOST and serves  # the majority still commits
+        code = _Code.GROUP_MEMBER_OFFLINE if is_minority else finding.code
+        unique.setdefault((code, finding.server), replace(finding, code=code) if is_minority else finding)
+    has_no_master = any(finding.consequence is Consequence.NO_MASTER for finding in unique.values())
+    is_shut = master is not None and is_offline(master) and (_Code.CLOSED_MASTER, master.key) in unique
+    kept = []
+    for (code, key), finding in unique.items():
+        is_moot = finding.consequence in (Consequence.FAILOVER, Consequence.ADVICE)
+        if (has_no_master or is_shut) and is_moot:
+            continue
+        if explaining := [other for other in _EXPLAINS.get(code, ()) if (other, key) in unique]:
+            if finding.detail and not unique[explaining[0], key].detail:
+                unique[explaining[0], key] = replace(unique[explaining[0], key], detail=finding.detail)
+            continue
+        kept.append((code, key))
+    return [unique[identity] for identity in sorted(kept, key=lambda pair: (_ORDER[pair[0]], pair[1]))]

@@ -1,0 +1,85 @@
+"""Gathers what a verdict needs besides the polls: the outlook, the running operations and the settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from services.analysis import ReplicationAnalysis
+from services.analysis.families import Family
+from services.analysis.outlook_findings import NO_PROSPECT, Holdup, Prospect
+from services.analysis.planned_work import PlannedWork
+from services.analysis.policy import AnalysisPolicy
+from services.analysis.remedies import RemedyChecker
+from services.analysis.verdict import Verdict, judge
+from services.config import Settings, settings_for
+from services.healing.rebuild_planner import cluster_id_of_lock_key
+from services.host.times import utc_now
+from services.model.keys import InstanceKey
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.model.topology.tree import Topology
+from services.planning.operations.kinds import kind_of
+from services.policies.operations import operation_policy
+from services.recovery.failover.outlook import Effect, Outlook, RecoveryBlockers
+from services.store.errors import StoreError
+from services.store.store import Store
+
+__all__ = ["read_stored_blockers", "remedy_checker", "running_changes", "verdict_of"]
+
+
+async def read_stored_blockers(store: Store) -> RecoveryBlockers:
+    """Read the recoveries and switches that could block a recovery, or the error of the store."""
+    try:
+        recoveries = await store.recoveries.holding(utc_now())
+        return RecoveryBlockers(
+            recoveries=recoveries, off=await store.registrations.recoveries_off(utc_now())
+        )
+    except StoreError as error:
+        return RecoveryBlockers(store_error=str(error))
+
+
+def running_changes(holding: RecoveryBlockers) -> dict[str, list[Recovery]]:
+    """Return the running recoveries and operations by cluster id, without those of durability policies."""
+    running: dict[str, list[Recovery]] = {}
+    for run in holding.recoveries:
+        if run.is_running and not kind_of(run.type).is_policy_change:
+            lock_key = run.analysis_entry.cluster_id
+            running.setdefault(cluster_id_of_lock_key(lock_key) or lock_key, []).append(run)
+    return running
+
+
+def verdict_of(
+    family: Family,
+    topology: Topology,
+    entries: Mapping[InstanceKey, ReplicationAnalysis],
+    policy: AnalysisPolicy,
+    *,
+    outlook: Outlook | None,
+    running: Mapping[str, list[Recovery]],
+) -> Verdict:
+    """Judge a cluster. The commands in the result have not been checked yet."""
+    runs = running.get(family.cluster.id, [])
+    work = PlannedWork(
+        is_switching=any(run.recovery_type not in (OPERATION, NOT_MASTER_RECOVERY) for run in runs),
+        subjects=frozenset(
+            run.analysis_entry.analyzed_instance_key for run in runs if run.recovery_type == OPERATION
+        ),
+    )
+    prospect = NO_PROSPECT if outlook is None else _prospect_of(outlook)
+    return judge(family, topology, entries, policy, prospect=prospect, work=work)
+
+
+def _prospect_of(outlook: Outlook) -> Prospect:
+    supposed = outlook.supposed
+    holdups = (
+        Holdup(item.why.kind, item.why.text, item.why.fix, item.why.kind == "disabled" and bool(item.until))
+        for item in outlook.hindrances
+        if item.effect is Effect.PREVENTS
+    )
+    decided = supposed.rehearsal.decided if supposed.rehearsal is not None else None
+    return Prospect(decided, next(iter(supposed.survival), None), tuple(holdups))
+
+
+def remedy_checker(family: Family, topology: Topology, settings: Settings) -> RemedyChecker:
+    own = settings_for(settings, family.cluster.name, family.cluster.alias)
+    return RemedyChecker(family, topology, partial(operation_policy, own), bool(own.RebuildProcesses))

@@ -1,0 +1,234 @@
+"""What a cluster's verdict says, what it leaves out, and how the log follows it."""
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from services.analysis import AnalysisCode as Code
+from services.analysis import analyze
+from services.analysis.catalog import CATALOG, Severity, severity_of
+from services.analysis.families import families_of
+from services.analysis.finding import split_message
+from services.analysis.remedies import commands_in
+from services.analysis.replication_errors import without_passwords
+from services.model.instance import CheckOutcome, Observation, ThreadState
+from services.model.records.recoveries import OPERATION, AnalysisEntry, Recovery
+from services.model.records.registrations import RecoveriesDisabled
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.node import finding_log
+from services.node.verdicts import remedy_checker, running_changes, verdict_of
+from services.policies.analysis import analysis_policy
+from services.recovery.failover.outlook import RecoveryBlockers, build_outlook, simulate_master_failure
+from tests.unit.actors.findings_harness import UTC, inventory_with
+from tests.unit.api.memory_node import NOW, R1, R2, M, master, replica, settings
+from tests.unit.planning.builders import LOSSLESS
+
+DOWN = {"last_check_outcome": CheckOutcome.REFUSED}
+STOPPED = {"applier_state": ThreadState.STOPPED, "replication_lag_seconds": None}
+DUPLICATE = {**STOPPED, "last_sql_errno": 1062, "last_sql_error": "Duplicate entry '1' for key 't.PRIMARY'"}
+DOWNTIME = {"is_downtimed": True, "downtime_reason": "patching"}
+ACKS = {"semi_sync_available": True, "semi_sync_replica_enabled": True, "semi_sync_replica_status": True}
+
+
+def verdict(*servers, deposed=(), recoveries=(), off=(), **keys):
+    """Return the checked findings of the first server's cluster."""
+    configured = settings(**{"RecoverMasterClusterFilters": ["*"], **keys})
+    identity = ClusterIdentity(id="c", master_key=servers[0].key, deposed=frozenset(deposed))
+    topology, policy = derive(servers, [identity], TreePolicy(), NOW), analysis_policy(configured)
+    (family,) = families_of(topology)
+    holding = RecoveryBlockers(acting="me", recoveries=recoveries, off=off)
+    outlook = build_outlook(
+        simulate_master_failure(family.cluster, topology, configured), configured, holding
+    )
+    entries = {entry.analyzed_instance_key: entry for entry in analyze(topology, policy)}
+    judged = verdict_of(family, topology, entries, policy, outlook=outlook, running=running_changes(holding))
+    return list(map(remedy_checker(family, topology, configured).checked, judged.troubles))
+
+
+def trio(top=None, first=None, **second):
+    return master(M, **top or {}), replica(R1, M, **first or {}), replica(R2, M, **second)
+
+
+def codes(findings):
+    return [(finding.code, finding.server) for finding in findings]
+
+
+def running(name, key, kind=OPERATION):
+    entry = AnalysisEntry(analyzed_instance_key=key, analysis=name, cluster_name=str(M), cluster_id="c")
+    return [
+        Recovery(uid="1:a", analysis_entry=entry, type=name, recovery_type=kind, recovery_start_timestamp=UTC)
+    ]
+
+
+def test_every_code_has_a_row_and_no_new_code_pages_under_released_rules():
+    assert set(CATALOG) == set(Code) - {Code.NO_PROBLEM}
+    assert all(
+        code.endswith("StructureWarning") for code in list(Code)[list(Code).index(Code.REPLICA_DOWN) :]
+    )
+
+
+@pytest.mark.parametrize(
+    ("code", "severity"),
+    [
+        (Code.SECOND_WRITER, Severity.CRITICAL),
+        (Code.MASTER_WITH_STUCK_COMMITS, Severity.CRITICAL),
+        (Code.MASTER_SINGLE_REPLICA_DEAD, Severity.ERROR),
+        (Code.ERRANT_GTID, Severity.WARNING),
+        (Code.DIFFERENT_GTID_MODES, Severity.INFO),
+    ],
+)
+def test_the_consequence_sets_the_severity(code, severity):
+    assert severity_of([Code.NO_PROBLEM, code]) is severity
+
+
+@pytest.mark.parametrize(
+    ("facts", "expected"),
+    [
+        ({}, []),
+        (DOWN, [Code.REPLICA_DOWN]),
+        (STOPPED, [Code.REPLICA_STOPPED]),
+        (DUPLICATE, [Code.REPLICA_FAILED]),
+        ({"waits_for_disk_space": True, "replication_lag_seconds": 99}, [Code.REPLICA_FAILED]),
+        ({"replication_lag_seconds": 11}, [Code.REPLICA_LAGGING]),
+        ({"replication_lag_seconds": 3605, "sql_delay_seconds": 3600}, []),
+        ({"replication_lag_seconds": 3700, "sql_delay_seconds": 3600}, [Code.REPLICA_LAGGING]),
+        ({"read_only": False}, [Code.WRITABLE_REPLICA]),
+        ({"has_skipped_transaction": True}, [Code.REPLICA_DIFFERS]),
+        ({**DOWN, **DOWNTIME}, []),
+        ({**STOPPED, "maintenance": "me: backup"}, []),
+        ({**DOWN, "is_downtimed": True, "downtime_reason": "lost-in-recovery"}, [Code.REPLICA_DOWN]),
+    ],
+)
+def test_a_single_replica_has_its_own_finding(facts, expected):
+    assert codes(verdict(*trio(**facts))) == [(code, R2) for code in expected]
+
+
+def test_ignored_hosts_have_no_finding_of_their_own():
+    assert not verdict(*trio(**DOWN), ProblemIgnoreHostnameFilters=["orders-3"])
+
+
+def test_a_dead_master_is_one_finding_that_says_why_it_is_not_replaced():
+    lost = {"receiver_state": ThreadState.OTHER, "last_io_errno": 2003, "last_io_error": "error connecting"}
+    (finding,) = verdict(*trio(DOWN, lost, **lost), off=[RecoveriesDisabled(cluster_id="c")])
+    assert finding.code is Code.DEAD_MASTER and "are disabled" in finding.reason
+    assert commands_in(finding.remedy) == [f"orchestray -c enable-recoveries -a {M}"]
+    assert not verdict(*trio(DOWN | DOWNTIME, lost, **lost))
+
+
+def test_a_bad_outlook_is_a_finding_unless_the_operator_has_chosen_it():
+    banned = {"promotion_rule": "must_not"}
+    assert codes(verdict(*trio(None, banned, **banned))) == [(Code.NO_SUCCESSOR, M)]
+    assert not verdict(*trio(None, banned, **banned), RecoverMasterClusterFilters=[])
+    assert not verdict(*trio(None, banned, **DOWN, **DOWNTIME))
+    assert codes(verdict(*trio(), off=[RecoveriesDisabled()])) == [(Code.FAILOVER_HELD_BACK, M)]
+    assert not verdict(*trio(), off=[RecoveriesDisabled(ends_at="2099-01-01T00:00:00Z")])
+
+
+def test_no_downtime_hides_hanging_commits():
+    top = {**LOSSLESS, "semi_sync_master_clients": 0, **DOWNTIME}
+    found = verdict(*trio(top, ACKS | DOWN | DOWNTIME, **ACKS | DOWN | DOWNTIME))
+    assert codes(found) == [(Code.COMMITS_BLOCKED, M)]
+
+
+def test_a_running_operation_explains_only_what_it_causes():
+    servers = trio({"read_only": True}, None, **STOPPED)
+    assert codes(verdict(*servers)) == [(Code.NO_WRITEABLE_MASTER, M), (Code.REPLICA_STOPPED, R2)]
+    assert not verdict(*servers, recoveries=running("graceful-master-takeover", M, "MasterRecoveryGTID"))
+    assert codes(verdict(*servers, recoveries=running("relocate", R2))) == [(Code.NO_WRITEABLE_MASTER, M)]
+
+
+def test_a_replaced_master_belongs_to_its_cluster():
+    def with_old(**facts):
+        return verdict(master(R1), replica(R2, R1), master(M, **facts), deposed=[M])
+
+    assert codes(with_old(**DOWN)) == [(Code.LOST_REPLICA, M)]
+    assert codes(with_old()) == [(Code.SECOND_WRITER, M)]
+    assert codes(with_old(read_only=True)) == [(Code.DEPOSED_MASTER, M)]
+    (older,) = with_old(read_only=True, version="8.0.33", server_id=9)
+    assert not commands_in(older.remedy) and older.remedy.startswith("upgrade")
+
+
+@pytest.mark.parametrize(
+    ("facts", "missing"),
+    [
+        ({}, ""),
+        ({"lacks_clone_plugin": True}, "lacks the clone plugin"),
+        ({"version": "8.4.6", "is_co_master": False, "gtid_mode": "OFF"}, "does not use GTID"),
+    ],
+)
+def test_a_command_is_shown_only_if_its_planner_accepts_it(facts, missing):
+    servers = trio(None, {"server_id": 2, "replication_credentials_available": True}, **DUPLICATE | facts)
+    finding = next(one for one in verdict(*servers) if one.code is Code.REPLICA_FAILED)
+    names = [command.split()[2] for command in commands_in(finding.remedy)]
+    assert names == (["start-replica"] if missing else ["rebuild", "start-replica"])
+    assert missing in finding.remedy
+
+
+@pytest.mark.parametrize(
+    "query", ["CREATE USER a IDENTIFIED BY 's3cret'", "set password for a = PASSWORD('s3cret')"]
+)
+def test_an_error_never_quotes_a_password(query):
+    text = without_passwords(f"Error 'Operation failed' on query. Default database: ''. Query: '{query}'")
+    assert "s3cret" not in text and "Operation failed" in text
+
+
+def test_a_message_is_split_before_its_first_instruction():
+    assert split_message("db2: it is stuck: run `x`; then wait") == ("db2: it is stuck", "run `x`; then wait")
+    assert split_message("db2 is stuck: settings differ") == ("db2 is stuck: settings differ", "")
+
+
+class Log:
+    def __init__(self, *servers):
+        self.lines, self.sent = [], []
+        self.inventory = inventory_with(*map(self._poll_of, servers))
+        self._log = finding_log.FindingLog(
+            self.inventory,
+            settings,
+            self._read_blockers,
+            lambda _kind, message, *_: self.lines.append(message),
+            lambda finding, _cluster, has_ended: self.sent.append((finding.code, has_ended)),
+        )
+
+    @staticmethod
+    def _poll_of(server):
+        is_up = server.last_check_outcome is CheckOutcome.OK
+        return Observation(
+            key=server.key, outcome=server.last_check_outcome, instance=server if is_up else None
+        )
+
+    async def _read_blockers(self):
+        return RecoveryBlockers()
+
+    async def sees(self, *servers):
+        self.inventory.observe(list(map(self._poll_of, servers)), now=time.monotonic(), utc=UTC)
+        self.inventory.findings(time.monotonic())
+        await self._log.update()
+        return [line.split(" (")[0] for line in self.lines]
+
+
+async def test_a_finding_is_logged_once_it_has_lasted_and_when_it_ends(monkeypatch):
+    log = Log(*trio())
+    assert await log.sees(replica(R2, M, **STOPPED)) == []
+    assert await log.sees(replica(R2, M)) == []
+    monkeypatch.setattr(finding_log, "SETTLE_SECONDS", 0.0)
+    began = f"{Code.REPLICA_FAILED}: {R2}"
+    assert await log.sees(replica(R2, M, **DUPLICATE)) == await log.sees() == [began]
+    assert "error 1062: Duplicate entry" in log.lines[0]
+    assert await log.sees(replica(R2, M)) == [began, f"{R2}: {Code.REPLICA_FAILED} has ended"]
+    assert log.sent == [(Code.REPLICA_FAILED, False), (Code.REPLICA_FAILED, True)]
+
+
+async def test_the_failure_of_a_master_is_logged_at_once_and_ends_when_it_is_forgotten():
+    log = Log(master(M))
+    await log.sees()
+    assert await log.sees(replace(master(M), **DOWN)) == [f"{Code.DEAD_MASTER_WITHOUT_REPLICAS}: {M}"]
+    log.inventory.forget([M], time.monotonic())
+    assert (await log.sees())[1:] == [f"{M}: {Code.DEAD_MASTER_WITHOUT_REPLICAS} has ended"]
+
+
+async def test_lossy_semi_sync_is_logged_until_it_is_fixed(monkeypatch):
+    monkeypatch.setattr(finding_log, "SETTLE_SECONDS", 0.0)
+    log = Log(*trio(**ACKS))
+    assert await log.sees() == [f"{Code.SEMI_SYNC_NOT_LOSSLESS}: {M}"]
+    assert (await log.sees(replica(R2, M)))[1:] == [f"{M}: {Code.SEMI_SYNC_NOT_LOSSLESS} has ended"]
