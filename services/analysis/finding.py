@@ -14,8 +14,9 @@ __all__ = ["Finding", "from_message", "split_message"]
 _FIX_BEGINS = re.compile(
     r"(?:^|[:;] )(?=`|(?:add|break|check|compare|correct|enable|end|fetch|finish|fix|give|point|raise|remove|"
     r"repair|replace|run|save|see|set|start|starting|unblock|upgrade|wait|"
-    r"if it|once its|only if|to continue|to keep|unless)\b)"
+    r"if it|once its|only if|to continue|to keep|unless|GRANT|DurabilityPolicy makes|the policy is)\b)"
 )
+_FIX_IN_BRACKETS = re.compile(r"(.+) \((?:fix: |(?=run |restart ))(.+)\)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +50,8 @@ class Finding:
 
 def split_message(message: str) -> tuple[str, str]:
     """Split a message into its cause and its fix, which begins at the first instruction. Only for display."""
+    if bracketed := _FIX_IN_BRACKETS.fullmatch(message):
+        return bracketed[1], bracketed[2]
     match = _FIX_BEGINS.search(message)
     return (message[: match.start()], message[match.end() :]) if match else (message, "")
 

@@ -16,7 +16,7 @@ __all__ = ["NO_PROSPECT", "Holdup", "Prospect", "group_survivors", "held_back_fi
 
 _CHOSEN = frozenset({"filter", "ignored", "observe", "downtime"})
 """The kinds of holdup that an operator has configured."""
-_REPORTED_ELSEWHERE = frozenset({"replicas", "unknown", "fragment", "kind"})
+_REPORTED_ELSEWHERE = frozenset({"replicas", "unknown", "fragment", "kind", "evidence"})
 
 
 class Holdup(NamedTuple):
@@ -61,19 +61,23 @@ def successor_findings(
     is_unwanted = any(holdup.kind in ("filter", "ignored") for holdup in prospect.holdups)
     if decided is None or outage is None or outage.outcome is not Outcome.NEEDS_HUMAN or is_unwanted:
         return
+    replicas = [peer for peer in servers if peer.key != key]
+    has_broken = not all(map(_works, replicas))
     if isinstance(decided, Refusal):
-        reason = f"if {key} died, no replica would be promoted: {decided.reason}"
-        yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, outage.fix, label="no successor")
+        why = decided.reason.removeprefix("no replica may be promoted: ")
+        fix = "repair the other servers as their findings say" if has_broken else outage.fix
+        reason = f"if {key} died, no replica would be promoted: {why}"
+        yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, fix)
     elif decided.closed:
         reason = f"if {key} died, its successor would be unusable: {decided.closed}"
-        yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, outage.fix, label="no usable successor")
-    else:
+        yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, outage.fix)
+    elif has_broken or not any(
+        peer.sql_delay_seconds for peer in replicas
+    ):  # a delay is a choice
         reason = f"if {key} died, {decided.successor} would be promoted, but its commits would hang"
-        has_broken = any(peer.key != key and not _works(peer) for peer in servers)
         fix = f"repair the other replicas, or {outage.fix}" if has_broken else outage.fix
         detail = "too few semi-sync replicas would be left"
-        label = "writes would hang after a failover"
-        yield Finding(AnalysisCode.FAILOVER_BLOCKS_WRITES, key, reason, fix, detail, label)
+        yield Finding(AnalysisCode.FAILOVER_BLOCKS_WRITES, key, reason, fix, detail)
 
 
 def _works(replica: Instance) -> bool:
@@ -87,4 +91,4 @@ def held_back_findings(master: Instance, prospect: Prospect) -> Iterator[Finding
     if not holdups or is_chosen or prospect.decided is None or master.is_group_member:
         return
     text = ": ".join(filter(None, (f"if {master.key} died, no failover would start", *holdups[0][1:3])))
-    yield from_message(AnalysisCode.FAILOVER_HELD_BACK, master.key, text, label="no automatic failover")
+    yield from_message(AnalysisCode.FAILOVER_HELD_BACK, master.key, text)

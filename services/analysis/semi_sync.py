@@ -205,8 +205,8 @@ def _why_pending(master: Instance, replicas: Sequence[Instance], policy: Durabil
     record = master.durability
     if is_unprotected(master):
         return ""  # reported separately, by `unprotected`
-    if not record.is_protected:
-        return POLICY_PENDING
+    if not record.is_protected:  # after a takeover, only the record follows some seconds later
+        return "" if has_lossless_settings(master) and master.semi_sync_master_status else POLICY_PENDING
     if record.full_count:
         return (
             f"its wait count is {record.wait_count} until {record.full_count} replicas can acknowledge again"

@@ -48,7 +48,6 @@ _EXPLAINS = {
     _Code.REPLICA_STOPPED: (_Code.LOST_REPLICA, _Code.DEPOSED_MASTER),
     _Code.REPLICA_LAGGING: (_Code.APPLIER_BLOCKED, _Code.REPLICA_FAILED, _Code.REPLICA_STOPPED),
     _Code.WRITABLE_REPLICA: (_Code.EXTERNAL_SOURCE, _Code.SECOND_WRITER),
-    _Code.COMMITS_BLOCKED: (_Code.MASTER_WITH_STUCK_COMMITS, _Code.LOCKED_SEMI_SYNC_MASTER),
     _Code.NO_SUCCESSOR: (_Code.UNPROTECTED_MASTER,),
 }
 """For a code, the findings on the same server that make it redundant."""
@@ -124,8 +123,15 @@ def _entry_findings(
         for code in entry.structure_analysis:
             # The detached server that such a warning names has a finding of its own.
             is_covered = code in _ABOUT_DETACHED and family.detached and server.is_last_check_valid
-            if code not in _REPLACED and not is_covered:
+            if code not in _REPLACED and not is_covered and _is_observed(code, entry):
                 yield from_message(code, server.key, advice.get(code) or entry.remedy)
+
+
+def _is_observed(code: AnalysisCode, entry: ReplicationAnalysis) -> bool:
+    """Return False for the warnings that orchestrator's rules derive from servers that cannot be polled."""
+    if code is _Code.NO_FAILOVER_SUPPORT:
+        return entry.count_valid_replicas > 0
+    return code is not _Code.NO_WRITEABLE_MASTER or entry.last_check_valid
 
 
 def _failure_finding(server: Instance, entry: ReplicationAnalysis, prospect: Prospect) -> Finding:

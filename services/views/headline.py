@@ -36,7 +36,7 @@ _MAX_NAMES = 2
 """If more clusters than this need attention, they are only counted."""
 _NEEDS_ATTENTION = {
     Health.WRITES_BLOCKED: "cannot commit",
-    Health.WRITES_AT_RISK: "can lose writes",
+    Health.WRITES_AT_RISK: "has writes at risk",
     Health.UNKNOWN: "has a master that cannot be read",
     Health.NO_SUCCESSOR: "has no successor",
     Health.NO_FAILOVER: "has no automatic failover",

@@ -165,9 +165,13 @@ async def _hand_over(
         statements = old.dialect.set_read_only, position_query(step, old)
         executed = parse_position(await _block_writes(step, env, (old, second), *statements))
         await clock
-        if lock is not None:
-            executed = await _lock_out_privileged(step, env, old, lock)
-        await _wait_executed(step, env, new, executed)
+        catching_up = asyncio.ensure_future(_wait_executed(step, env, new, executed))
+        try:
+            last = executed if lock is None else await _lock_out_privileged(step, env, old, lock)
+        finally:
+            await catching_up
+        if last != executed:
+            await _wait_executed(step, env, new, last)
         await env.supervisor.during_switch()
     except Exception as error:  # including journal errors
         await _restore_old_master(step, env, error)
@@ -218,25 +222,31 @@ async def _lock_out_privileged(step: Step, env: Environment, old: FencedSession,
         step.options_as(SwitchOptions).sets_position
         and not env.state.before[step.instance].log_replica_updates_enabled
     )
-    users = lock.exempt.users  # None if they are unknown
     for _ in range(_POSITION_ATTEMPTS):
-        clients = [client for client in await list_clients(old) if users is None or client.user in users]
         # The lock waits for the commits of killed sessions, so the pause need not cover both in turn.
-        killing = asyncio.ensure_future(kill_sessions(old, clients, step=str(step.number)))
+        killing = asyncio.ensure_future(_kill_privileged(step, old, lock))
         try:
             if must_be_exact:
-                await killing
-                before = await _state_after_exit(step, env, old, clients)
+                before = await _state_after_exit(step, env, old, await killing)
                 await _set_start_position(step, env, old)
             state = await _take_lock(step, env, old, lock)
         finally:
-            await killing
+            clients = await killing
         state = state or await _state_after_exit(step, env, old, clients)
         if not must_be_exact or state["place"] == before["place"]:
             lock.watch(state, clients)
             return await position_of(step, old) if step.by_position else parse_position([state])
         await lock.unlock()
     raise StepFailedError(step, f"accounts that bypass read_only keep writing to {step.source}")
+
+
+async def _kill_privileged(step: Step, old: FencedSession, lock: CommitLock) -> Sequence[Client]:
+    """Kill the connections of the accounts that bypass read_only, or all if those are unknown."""
+    users, own = lock.exempt.users, lock.session.thread_id
+    listed = await list_clients(old)
+    clients = [client for client in listed if client.id != own and (users is None or client.user in users)]
+    await kill_sessions(old, clients, step=str(step.number))
+    return clients
 
 
 async def _take_lock(step: Step, env: Environment, old: FencedSession, lock: CommitLock) -> Row | None:

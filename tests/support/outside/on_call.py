@@ -74,7 +74,7 @@ class OnCall:
 
     def all_is_well(self):
         self.cluster.until(lambda: self.page()["Severity"] == "info" and not self.alerts(), 100)
-        assert self.show().stdout.startswith("OK")
+        self.cluster.until(lambda: self.show().stdout.startswith("OK"))
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Collection
 from typing import Any
 
@@ -41,6 +42,7 @@ def server(name: str, source: str = "", *faults: dict[str, Any], **facts: Any) -
         "checked_at": NOW - 1,
         "seen_at": NOW - 2,
         "version": "8.4.3",
+        "server_id": zlib.crc32(name.encode()),
         "binlog_format": "ROW",
         "log_bin_enabled": True,
         "log_replica_updates_enabled": True,

@@ -57,7 +57,14 @@ def codes(findings):
 def running(name, key, kind=OPERATION):
     entry = AnalysisEntry(analyzed_instance_key=key, analysis=name, cluster_name=str(M), cluster_id="c")
     return [
-        Recovery(uid="1:a", analysis_entry=entry, type=name, recovery_type=kind, recovery_start_timestamp=UTC)
+        Recovery(
+            uid="1:a",
+            analysis_entry=entry,
+            type=name,
+            recovery_type=kind,
+            term=0,
+            recovery_start_timestamp=UTC,
+        )
     ]
 
 
@@ -125,6 +132,12 @@ def test_a_bad_outlook_is_a_finding_unless_the_operator_has_chosen_it():
     assert not verdict(*trio(), off=[RecoveriesDisabled(ends_at="2099-01-01T00:00:00Z")])
 
 
+def test_too_few_acknowledgers_after_a_failover_are_a_finding_unless_a_delay_causes_that():
+    top, hangs = {**LOSSLESS, "semi_sync_master_clients": 1}, (Code.FAILOVER_BLOCKS_WRITES, M)
+    assert codes(verdict(*trio(top, ACKS)[:2])) == [hangs]
+    assert not verdict(*trio(top, ACKS, sql_delay_seconds=3600))
+
+
 def test_no_downtime_hides_hanging_commits():
     top = {**LOSSLESS, "semi_sync_master_clients": 0, **DOWNTIME}
     found = verdict(*trio(top, ACKS | DOWN | DOWNTIME, **ACKS | DOWN | DOWNTIME))
@@ -175,6 +188,7 @@ def test_an_error_never_quotes_a_password(query):
 
 def test_a_message_is_split_before_its_first_instruction():
     assert split_message("db2: it is stuck: run `x`; then wait") == ("db2: it is stuck", "run `x`; then wait")
+    assert split_message("db2 is closed (run SET a = 0 there)") == ("db2 is closed", "run SET a = 0 there")
     assert split_message("db2 is stuck: settings differ") == ("db2 is stuck: settings differ", "")
 
 

@@ -22,8 +22,8 @@ MOVE = f"/api/relocate/{R1.hostname}/{R1.port}/{R2.hostname}/{R2.port}"
 async def test_the_overview_has_each_cluster_with_its_state(http: httpx.AsyncClient) -> None:
     found = (await http.get("/api/v2/overview")).json()
     states = {cluster["ClusterAlias"]: (cluster["State"], cluster["Rank"]) for cluster in found["Clusters"]}
-    assert states == {str(ALONE): ("No successor", 2), "orders": ("No failover", 5)}, "no filter matches it"
-    assert found["Standing"]["Headline"] == f"{ALONE} has no successor. orders has no automatic failover."
+    assert states == {str(ALONE): ("No failover", 6), "orders": ("No failover", 6)}, "no filter matches it"
+    assert found["Standing"]["Headline"] == f"orders and {ALONE} have no automatic failover."
 
 
 async def test_the_tree_names_the_broken_replica_and_its_error(
@@ -36,7 +36,7 @@ async def test_the_tree_names_the_broken_replica_and_its_error(
     broken = replace(broken, is_downtimed=False, last_sql_error=error, last_sql_errno=1062)
     node.set_instances([master, healthy, broken])
     found = (await http.get("/api/v2/clusters/orders/tree")).json()
-    sentence = "orders-3:3307 is not replicating: duplicate key in line_items."
+    sentence = "The SQL thread of orders-3:3307 has failed: duplicate key in line_items."
     assert (found["Cluster"]["State"], found["Cluster"]["Sentence"]) == ("Degraded", sentence)
     servers = {server["Name"]: server for server in found["Servers"]}
     assert {name: server["Tone"] for name, server in servers.items()} == {

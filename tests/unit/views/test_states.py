@@ -61,7 +61,7 @@ def fleet(*, top: dict[str, Any] | None = None, **facts: Any) -> tuple[Instance,
         (
             {"applier_state": ThreadState.STOPPED, "replication_lag_seconds": None},
             "Degraded",
-            "orders-3:3307 is not replicating: it was stopped.",
+            "The SQL thread of orders-3:3307 was stopped.",
         ),
         (
             {
@@ -70,8 +70,7 @@ def fleet(*, top: dict[str, Any] | None = None, **facts: Any) -> tuple[Instance,
                 "last_io_error": "Got fatal error 1236",
             },
             "Degraded",
-            "orders-3:3307 cannot replicate from orders-1: the source has purged the binary logs that it "
-            "needs.",
+            "orders-1 refuses to send its binary log to orders-3:3307 (error 1236).",
         ),
         (
             {"last_check_outcome": CheckOutcome.SILENT, "last_seen_timestamp": "2026-01-02T03:04:05Z"},
@@ -101,14 +100,15 @@ async def test_the_sentence_gives_the_time_at_which_replication_was_seen_to_stop
     )
     node.past.note(stopped, now, "2026-11-22T02:03:00Z")
     line = await overview_line(node, *stopped)
-    assert line.state.sentence.startswith("orders-3:3307 stopped replicating at 02:03")
-    assert line.state.sentence.endswith(": a row is missing.")
+    assert line.state.sentence.startswith("The SQL thread of orders-3:3307 has failed: a row is missing.")
+    assert "It stopped replicating at 02:03" in line.state.sentence
 
 
 @pytest.mark.parametrize(
     ("top", "facts", "expected"),
     [
-        (LOSSLESS, {}, ("safe", "orders-2", "nothing lost", "Lossless")),
+        (LOSSLESS, {"semi_sync_available": True}, ("safe", "orders-2", "nothing lost", "Lossless")),
+        (LOSSLESS, {}, ("loss", "orders-2", "but writes would hang", "Lossless")),
         ({}, {}, ("loss", "orders-2", "last writes lost", "Async")),
         (
             {**LOSSLESS, "semi_sync_master_timeout_ms": 10_000},
@@ -140,7 +140,7 @@ async def test_the_state_follows_a_master_failure_through_to_its_acknowledgement
     """The first recovery is refused, the second promotes a replica, and then an operator acknowledges it."""
     dead = (master(M, replicas=(R1, R2), **DEAD), replica(R1, M, **LOST), replica(R2, M, **LOST))
     line = await overview_line(node, *dead)
-    assert (line.state.health.word, line.state.health.tone, line.state.health.rank) == (
+    assert (line.state.health.word, line.state.tone, line.state.rank) == (
         "Recovering",
         "run",
         1,
@@ -148,13 +148,13 @@ async def test_the_state_follows_a_master_failure_through_to_its_acknowledgement
     assert line.state.sentence.endswith("Recovery is starting.")
     node.global_recoveries_enabled = False
     line = await overview_line(node, *dead)
-    assert (line.state.health.word, line.state.health.tone, line.state.health.rank) == (
+    assert (line.state.health.word, line.state.tone, line.state.rank) == (
         "No master",
         "down",
         0,
     )
     assert line.state.sentence.startswith("orders-1 has been unreachable since 20:46:24")
-    assert line.state.sentence.endswith("No failover: automatic recovery is switched off.")
+    assert line.state.sentence.endswith("and is not recovered: recoveries are globally disabled.")
 
     entry = AnalysisEntry(
         analyzed_instance_key=M,
@@ -214,7 +214,7 @@ async def test_a_deposed_master_is_shown_with_its_former_cluster(node: MemoryNod
     servers = (master(M, **DEAD), master(R1, replicas=(R2,)), replica(R2, R1))
     node.topology = derive(servers, [identity], TreePolicy(), NOW)
     (line,) = (await OverviewCache(OutlookCache()).of(node)).lines
-    assert (line.state.health.word, [server.key for server in line.servers]) == ("Healthy", [M, R1, R2])
+    assert (line.state.health.word, [server.key for server in line.servers]) == ("Degraded", [M, R1, R2])
     assert (line.statuses[M].tone, line.statuses[M].brief) == (
         "left",
         "Old master, fenced if it returns",
