@@ -107,7 +107,8 @@ def _name_of(cluster: Any) -> str:
 
 def _summary_of(cluster: Any) -> str:
     servers = pluralize(cluster["CountInstances"], "server")
-    return str(cluster["Sentence"] or f"{servers}, master {key_text(cluster['MasterKey'])}")
+    running = "".join(f", {run['Name']} running" for run in cluster["Running"])
+    return str(cluster["Sentence"] or f"{servers}, master {key_text(cluster['MasterKey'])}{running}")
 
 
 def _outlook_of(cluster: Any) -> str:

@@ -8,6 +8,7 @@ from services.analysis.codes import AnalysisCode
 from services.analysis.families import Family
 from services.analysis.finding import Finding, from_message
 from services.analysis.gaps import deposed_master_advice
+from services.analysis.outages import read_only_advice
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.server_findings import failed_check, unreachable_finding
 from services.analysis.stranded_servers import (
@@ -39,7 +40,7 @@ def writer_findings(
     elif master.read_only:
         has_writer = any(server.is_last_check_valid and not server.read_only for server in servers)
         if len(servers) > 1 and not has_writer and not master.is_standby:
-            yield from_message(_Code.NO_WRITEABLE_MASTER, key, f"{key} is the master and is read-only")
+            yield from_message(_Code.NO_WRITEABLE_MASTER, key, read_only_advice(master, topology))
     elif is_waiting_for_ack(master.commit_wait):
         yield from_message(_Code.COMMITS_BLOCKED, key, f"the commits of {key} wait for a semi-sync replica")
     elif _has_fallen_back(master) and topology.replicas_of(key):

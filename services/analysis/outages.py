@@ -14,7 +14,7 @@ from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 
-__all__ = ["outage_advice", "read_only_ring_warning", "unfinished_promotion_warning"]
+__all__ = ["outage_advice", "read_only_advice", "read_only_ring_warning", "unfinished_promotion_warning"]
 
 
 def outage_advice(facts: Facts, topology: Topology) -> str:
@@ -26,7 +26,7 @@ def outage_advice(facts: Facts, topology: Topology) -> str:
     is_promoted = master.cluster_record.writes is WriteState.WRITABLE  # its downtime has not ended yet
     is_lost = is_lost and not is_promoted and not is_upstream_of_recorded_master(master, topology)
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
-        return _read_only_advice(master, topology)
+        return read_only_advice(master, topology)
     if facts.is_valid:
         return broken_replicas_advice(facts, topology)
     if (
@@ -73,7 +73,7 @@ def _master_of_replaced_member(server: Instance, topology: Topology) -> Instance
     return None
 
 
-def _read_only_advice(master: Instance, topology: Topology) -> str:
+def read_only_advice(master: Instance, topology: Topology) -> str:
     if writer := _master_of_former_cluster(master, topology):
         return (
             f"{master.key} stays read-only: it was a replica, and {writer.key} is still the master of that "

@@ -71,9 +71,7 @@ def successor_findings(
     elif decided.closed:
         reason = f"if {key} died, its successor would be unusable: {decided.closed}"
         yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, outage.fix)
-    elif has_broken or not any(
-        peer.sql_delay_seconds for peer in replicas
-    ):  # a delay is a choice
+    elif has_broken or not any(peer.sql_delay_seconds for peer in replicas):  # a delay is a choice
         reason = f"if {key} died, {decided.successor} would be promoted, but its commits would hang"
         fix = f"repair the other replicas, or {outage.fix}" if has_broken else outage.fix
         detail = "too few semi-sync replicas would be left"

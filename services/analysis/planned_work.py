@@ -22,6 +22,8 @@ _NEVER_PLANNED = frozenset(
     }
 )  # fmt: skip
 """No downtime explains these: clients are waiting for a master that is up, or data is being damaged."""
+_DURING_A_SWITCH = frozenset({_Code.NO_WRITEABLE_MASTER, _Code.SECOND_WRITER})
+"""The polls of the old and the new master can be from either side of the switch."""
 _NOT_BY_REPLICAS = frozenset({_Code.MISSING_PRIVILEGES, _Code.FAILOVER_HELD_BACK})
 
 
@@ -45,9 +47,9 @@ class PlannedWork:
         )
         for finding in findings:
             if finding.severity is Severity.CRITICAL:
-                is_explained = finding.code not in _NEVER_PLANNED and (
-                    (master is not None and finding.server == master.key and _is_in_downtime(master))
-                    or (self.is_switching and finding.code is _Code.NO_WRITEABLE_MASTER)
+                is_paused = master is not None and finding.server == master.key and _is_in_downtime(master)
+                is_explained = (is_paused and finding.code not in _NEVER_PLANNED) or (
+                    self.is_switching and finding.code in _DURING_A_SWITCH
                 )
             else:
                 is_missed = (

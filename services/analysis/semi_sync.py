@@ -211,7 +211,9 @@ def _why_pending(master: Instance, replicas: Sequence[Instance], policy: Durabil
         return (
             f"its wait count is {record.wait_count} until {record.full_count} replicas can acknowledge again"
         )
-    for replica in replicas:
+    suitable = [replica for replica in replicas if not why_cannot_acknowledge(replica, master, policy)]
+    can_leave = sum(map(is_acknowledging, suitable)) >= master.required_ack_count  # it is removed at once
+    for replica in suitable if can_leave else replicas:
         is_local = policy.is_cross_zone and not is_remote(replica, master)
         why = (
             "is in the master's data center" if is_local else why_cannot_acknowledge(replica, master, policy)

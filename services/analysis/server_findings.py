@@ -15,6 +15,7 @@ from services.analysis.replication_errors import (
     without_passwords,
 )
 from services.model.channel import OFFLINE_ERRNOS, Channel, ThreadState
+from services.model.commit_wait import DISK_FULL
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.holdings import relay_log_caution
 from services.model.instance import CheckOutcome, Instance
@@ -52,7 +53,15 @@ def failed_check(server: Instance) -> tuple[str, str, str]:
     return f"unreachable since {seen}" if seen else "unreachable", f"{server.key} {state}", fix
 
 
+def _disk_full_finding(server: Instance) -> Finding:
+    reason = f"replication on {server.key} is waiting for disk space"
+    fix = "free space in the directories of its relay logs and binary logs; it then continues by itself"
+    return Finding(_Code.REPLICA_FAILED, server.key, reason, fix, label="waiting for disk space")
+
+
 def unreachable_finding(server: Instance) -> Finding:
+    if server.last_check_error.endswith(DISK_FULL):
+        return _disk_full_finding(server)
     label, reason, fix = failed_check(server)
     if not server.last_check_outcome.has_replied:
         fix += f"; if it is gone for good, run `orchestray -c forget -i {server.key}`"
@@ -82,9 +91,7 @@ def replication_findings(server: Instance, topology: Topology, policy: AnalysisP
 def _thread_finding(server: Instance, channel: Instance | Channel, topology: Topology) -> Finding | None:
     key, start = server.key, f"`orchestray -c start-replica -i {server.key}`"
     if channel.waits_for_disk_space:
-        reason = f"replication on {key} is waiting for disk space"
-        fix = "free space in the directories of its relay logs and binary logs; it then continues by itself"
-        return Finding(_Code.REPLICA_FAILED, key, reason, fix, label="waiting for disk space")
+        return _disk_full_finding(server)
     if channel.applier_state is not ThreadState.RUNNING and (why := applier_error(channel)):
         retry = f"correct the cause and run {start}"
         fix = f"{rebuild_advice(server)}; or {retry}"

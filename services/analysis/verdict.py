@@ -131,7 +131,9 @@ def _is_observed(code: AnalysisCode, entry: ReplicationAnalysis) -> bool:
     """Return False for the warnings that orchestrator's rules derive from servers that cannot be polled."""
     if code is _Code.NO_FAILOVER_SUPPORT:
         return entry.count_valid_replicas > 0
-    return code is not _Code.NO_WRITEABLE_MASTER or entry.last_check_valid
+    if code is _Code.NO_WRITEABLE_MASTER:  # without advice, it is left to the rules for the writer
+        return entry.last_check_valid and bool(entry.remedy or code in dict(entry.advice))
+    return True
 
 
 def _failure_finding(server: Instance, entry: ReplicationAnalysis, prospect: Prospect) -> Finding:

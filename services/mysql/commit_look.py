@@ -20,6 +20,7 @@ from services.mysql.errors import MySQLError
 __all__ = ["CommitSampler", "is_writable_master"]
 
 _PAUSE_SECONDS = (4.0, 60.0)
+_DISK_FULL_STATE = "waiting for someone to free space"
 
 
 class CommitSampler:
@@ -29,6 +30,8 @@ class CommitSampler:
         self.found: CommitWait | None = None
         """The wait that the last sample detected. It is cleared when the server writes again."""
         self.looked_at = 0.0  # time of the last successful sample
+        self.is_disk_full = False
+        """Whether a thread of a replica has waited for disk space since its last successful poll."""
         self._watch = StuckCommitDetector()
         self._last_position: object = None
         self._not_before = 0.0
@@ -41,7 +44,7 @@ class CommitSampler:
         self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float
     ) -> None:
         """Take a sample if one is due and the master has written nothing since the previous poll."""
-        now = time.monotonic()
+        now, self.is_disk_full = time.monotonic(), False
         if polled.self_coordinates != self._last_position or not is_writable_master(polled):
             self._last_position, self.found = polled.self_coordinates, None
             self._not_before = now
@@ -50,6 +53,11 @@ class CommitSampler:
             await self.take_sample(connection, dialect, timeout=timeout)
             if self.found is None:
                 self._not_before = now + self._backoff.next()
+
+    async def check_disk(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
+        with contextlib.suppress(MySQLError):
+            (sessions,) = await connection.query(dialect.sessions_query([_DISK_FULL_STATE]), timeout=timeout)
+            self.is_disk_full = any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions)
 
     async def take_sample(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""

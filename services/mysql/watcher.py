@@ -19,7 +19,7 @@ from dataclasses import replace
 import structlog
 
 from services.host import round_trips
-from services.model.commit_wait import is_waiting_for_ack
+from services.model.commit_wait import DISK_FULL, is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
@@ -391,11 +391,11 @@ class Watcher:
     def _failure(
         self, outcome: CheckOutcome, text: str, began: float, *, partial: bool = False, errno: int = 0
     ) -> Observation:
-        elapsed = time.monotonic() - began
+        elapsed, is_blocked = time.monotonic() - began, outcome in (CheckOutcome.FAILED, CheckOutcome.STALLED)
         return Observation(
             key=self.key,
             outcome=outcome,
-            error=text,
+            error=f"{text}: {DISK_FULL}" if is_blocked and self._commits.is_disk_full else text,
             errno=errno,
             commit_wait=self._commits.found if outcome.has_replied else None,
             partial_success=partial,
@@ -472,6 +472,10 @@ class Watcher:
                 may_be_master = self._reported is None or is_writable_master(self._reported)
                 if may_be_master and self._server is not None:
                     await self._commits.take_sample(
+                        second, self._server.dialect, timeout=self._policy.heartbeat
+                    )
+                elif self._server is not None and self._server.dialect.mariadb:
+                    await self._commits.check_disk(
                         second, self._server.dialect, timeout=self._policy.heartbeat
                     )
                 await second.close()

@@ -136,7 +136,8 @@ class OverviewCache:
     def __init__(self, outlooks: OutlookCache) -> None:
         self._outlooks = outlooks
         self._lock = asyncio.Lock()
-        self._stored, self._read_at, self._read_seq = _StoreData(), 0.0, -1
+        self._stored, self._read_at = _StoreData(), 0.0
+        self._read_for: tuple[object, ...] = ()
         self._reading: asyncio.Task[None] | None = None
         self._inputs: tuple[object, ...] = ()
         self._cached: Overview | None = None
@@ -160,14 +161,16 @@ class OverviewCache:
         """Return the store data (the same object if unchanged). A hung store briefly delays one request."""
         is_running = any(recovery.is_running for recovery in self._stored.found.recoveries)
         seconds = _FAST_POLL_SECONDS if is_running else _POLL_SECONDS
-        is_fresh = time.monotonic() - self._read_at < seconds and node.events.last_seq == self._read_seq
+        is_fresh = time.monotonic() - self._read_at < seconds and _same_inputs(
+            _signs_of_change(node), self._read_for
+        )
         if not is_fresh and (self._reading is None or self._reading.done()):
             self._reading = asyncio.ensure_future(self._read_store(node))
             await asyncio.wait({self._reading}, timeout=_STORE_TIMEOUT_SECONDS)
         return self._stored
 
     async def _read_store(self, node: Node) -> None:
-        seq, holding = node.events.last_seq, await read_recovery_blockers(node)
+        signs, holding = _signs_of_change(node), await read_recovery_blockers(node)
         unacknowledged = self._stored.unacknowledged
         if not holding.store_error:
             try:
@@ -178,7 +181,7 @@ class OverviewCache:
         stored = _StoreData(unacknowledged, replace(holding, not_acted_upon={}))
         if stored != self._stored:
             self._stored = stored
-        self._read_at, self._read_seq = time.monotonic(), seq
+        self._read_at, self._read_for = time.monotonic(), signs
 
     def _cached_names(self, node: Node, topology: Topology) -> ShortNames:
         inputs = (topology.clusters, node.settings)
@@ -259,6 +262,11 @@ class OverviewCache:
         }
         self._remedies[family.cluster.name] = supposed, checked
         return Verdict(tuple(checked.values()))
+
+
+def _signs_of_change(node: Node) -> tuple[object, ...]:
+    """Return what changes when an operation runs. The store must then be read, since it explains findings."""
+    return node.events.last_seq, node.analysis, node.topology.clusters
 
 
 def _recoveries_newest_first(stored: _StoreData) -> list[Recovery]:

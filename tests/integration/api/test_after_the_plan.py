@@ -112,7 +112,7 @@ def test_no_acknowledged_write_is_lost_and_writes_resume(server_binary, replicas
         with without_failover(cluster, old):
             crash_and_restart(cluster, old)
             cluster.until(lambda: all(cluster.source_of(replica) == old.port for replica in others))
-            cluster.node.wait_for_log(f"{old.key} is reachable, but read-only", 30)
+            cluster.node.wait_for_log(f"NoWriteableMasterStructureWarning: {old.key}", 30)
         if policy == "declined":
             assert "`orchestray -c set-writeable -i MASTER`" in before["Plan"][-1]["Text"]
             run_command(cluster, "set-writeable", "-i", old.key)

@@ -73,6 +73,7 @@ class OnCall:
         self.cluster.node.wait_for_log(re.escape(f"{server.key}: {code} has ended"), 30)
 
     def all_is_well(self):
+        self.cluster.until(lambda: not self.page()["Running"], 100)
         self.cluster.until(lambda: self.page()["Severity"] == "info" and not self.alerts(), 100)
         self.cluster.until(lambda: self.show().stdout.startswith("OK"))
 

@@ -12,6 +12,7 @@ from services.analysis.families import families_of
 from services.analysis.finding import split_message
 from services.analysis.remedies import commands_in
 from services.analysis.replication_errors import without_passwords
+from services.cluster_record.record import NO_CLUSTER_RECORD
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.records.recoveries import OPERATION, AnalysisEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
@@ -160,6 +161,15 @@ def test_a_replaced_master_belongs_to_its_cluster():
     assert codes(with_old(read_only=True)) == [(Code.DEPOSED_MASTER, M)]
     (older,) = with_old(read_only=True, version="8.0.33", server_id=9)
     assert not commands_in(older.remedy) and older.remedy.startswith("upgrade")
+
+
+def test_a_master_that_follows_its_deposed_predecessor_leaves_no_writer():
+    recorded = replica(R1, M, cluster_record=replace(NO_CLUSTER_RECORD, master=R1))
+    finding = verdict(recorded, master(M, read_only=True), replica(R2, M), deposed=[M])[0]
+    assert finding.code is Code.NO_WRITEABLE_MASTER
+    assert commands_in(finding.remedy)[:2] == [
+        f"orchestray -c {name} -i {M}" for name in ("end-deposal", "set-writeable")
+    ]
 
 
 @pytest.mark.parametrize(
