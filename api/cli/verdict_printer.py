@@ -19,6 +19,10 @@ _STATUS_BY_SEVERITY = {"info": _OK, "warning": _WARNING, "critical": _CRITICAL}
 _WORDS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
 _COLOURS = {"OK": "32", "WARNING": "33", "CRITICAL": "1;31", "UNKNOWN": "35", "ADVICE": "2"}
 _COMMAND = re.compile(r"`orchestray [^`]+`")
+_BEFORE_A_REBUILD = (
+    "A rebuild deletes the server's data. With --dry-run in place of --confirm, it shows its steps, and "
+    "where it would first save any extra transactions."
+)
 _NO_BREAK = "\0"
 
 
@@ -84,6 +88,8 @@ class VerdictPrinter:
         if (omitted := cluster["CountFindings"] - len(cluster["Findings"])) > 0:
             yield f"\n{pluralize(omitted, 'more finding is', 'more findings are')} not shown."
         yield ""
+        if any(" rebuild " in command for finding in cluster["Findings"] for command in finding["Commands"]):
+            yield from self._prose(_BEFORE_A_REBUILD)
         for run in cluster["Running"]:
             what = f"{run['Name']} of {key_text(run['InstanceKey'])}"
             yield from self._prose(f"Running: {what}, since {run['StartedAt']} (UID {run['UID']})")

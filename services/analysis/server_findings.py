@@ -93,10 +93,9 @@ def _thread_finding(server: Instance, channel: Instance | Channel, topology: Top
     if channel.waits_for_disk_space:
         return _disk_full_finding(server)
     if channel.applier_state is not ThreadState.RUNNING and (why := applier_error(channel)):
-        retry = f"correct the cause and run {start}"
-        fix = f"{rebuild_advice(server)}; or {retry}"
+        fix = f"{rebuild_advice(server)}; or make the data in the error match its source's, and run {start}"
         if not means_different_data(channel):
-            fix = f"{retry}; or else {rebuild_advice(server)}"
+            fix = f"correct the cause and run {start}; or else {rebuild_advice(server)}"
         fix = "; ".join(filter(None, (fix, relay_log_caution(server))))
         detail = f"error {channel.last_sql_errno}: {without_passwords(channel.last_sql_error)}"
         reason = f"the SQL thread of {key} has failed: {why}"
@@ -154,7 +153,10 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
         gtids = parse_gtids(errant, mariadb=server.is_mariadb)
         # A MariaDB GTID state shows only the last transaction of each server.
         amount = "errant transactions" if server.is_mariadb else pluralize(gtids.count, "errant transaction")
-        fix = f"find them with `orchestray -c locate-gtid-errant -i {key}`, and {rebuild_advice(server)}"
+        fix = (
+            f"read them with mysqlbinlog in the files that `orchestray -c locate-gtid-errant -i {key}` "
+            f"names, and {rebuild_advice(server)}"
+        )
         if not server.is_mariadb and server.replication_running:
             fix += (
                 f"; or, only if they changed no data, run `orchestray -c gtid-errant-inject-empty -i {key}`"

@@ -60,6 +60,6 @@ def unsafe_settings(master: Instance) -> Iterator[UnsafeSetting]:
 def too_few_acks_warning(master: InstanceKey, wait_count: int, replicas: int) -> str:
     return (
         f"writes on {master} will hang: its semi-sync wait count is {wait_count}, and "
-        f"{replicas or 'none'} of its replicas can acknowledge; add a replica, or disable semi-sync: "
-        f"`orchestray -c disable-semi-sync-master -i {master}`"
+        f"{replicas or 'none'} of its replicas can acknowledge; start or add a replica, or commit "
+        f"unprotected: `orchestray -c disable-semi-sync-master -i {master}`"
     )

@@ -61,7 +61,7 @@ def cluster(name: str, master: str = "db1", **more: object) -> State:
         "ClusterName": f"{name}-{master}:3306", "ClusterAlias": name, "ClusterId": name, "State": "Healthy",
         "Tone": "ok", "Rank": 9, "Sentence": "", "MasterKey": _key(master), "MasterName": master,
         "IsMasterReachable": True, "CountInstances": 3, "CountFindings": 0, "LagSeconds": 0,
-        "LagTrend": [0] * 30,
+        "LagTrend": [0] * 30, "Findings": [],
         "Protection": {"Kind": "lossless", "Word": "Lossless", "Detail": "1 ack", "Sentence": ""},
         "Successor": successor | {"Reason": ""}, "HeldBackBy": "", "RecoveriesOff": "", "RecoveryUID": "",
         "CandidateKey": successor["InstanceKey"], "CandidateName": successor["Name"], "IsBlocked": False,

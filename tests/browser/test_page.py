@@ -39,6 +39,18 @@ def test_the_overview_shows_cluster_health_and_the_expected_successor(
     expect(page).to_have_url(re.compile(f"/web/cluster/{ALIAS}$"))
 
 
+def test_a_finding_is_shown_with_its_remedy(live_cluster: WatchedCluster, open_page: OpenPage) -> None:
+    leaf = live_cluster.topology.below[0]
+    page = open_page(live_cluster, f"cluster/{ALIAS}")
+    live_cluster.node.api(f"stop-replica/{leaf.host}/{leaf.port}")
+    try:
+        expect(page.locator('[data-code="ReplicaStoppedStructureWarning"]')).to_contain_text("was stopped")
+        expect(page.locator(".findings code")).to_have_text(f"orchestray -c start-replica -i {leaf.key}")
+    finally:
+        live_cluster.node.api(f"start-replica/{leaf.host}/{leaf.port}")
+    expect(page.locator(".findings")).to_have_count(0)
+
+
 def test_a_dragged_server_is_moved_only_after_confirmation(
     live_cluster: WatchedCluster, open_page: OpenPage
 ) -> None:

@@ -80,7 +80,7 @@ function Summary({ clusters, pick, howMany }) {
     <div><h1 class=${standing?.Tone === 'down' ? 'tone-down' : ''}>${standing ? html`<${Linked} text=${standing.Headline} clusters=${clusters} />` : '\u00a0'}</h1><p>${standing && html`<${Linked} text=${standing.Detail} clusters=${clusters} />`}</p></div>
     <p class="acting"><${Link} to="nodes">Leader: <b>${standing?.ActingNode || 'none'}</b>${standing?.Term ? `, term ${standing.Term}` : ''}</${Link}>${act && html`<button onClick=${act.run} disabled=${Boolean(act.why)}>Recovery <b>${act.isOn ? 'on' : 'off'}</b></button>`}</p>
     <div class="readiness"><h2>If a master died now</h2><div class="ticks" aria-hidden="true">${ticks}</div>
-      <div class="picks">${pick('safe', html`<${Mark} name="safe" /><b>${howMany('safe')}</b> lose nothing`)}${pick('loss', html`<${Mark} name="loss" /><b>${howMany('loss')}</b> lose writes`)}${pick('none', html`<${Mark} name="none" /><b>${howMany('none')}</b> no successor`)}</div></div>
+      <div class="picks">${pick('safe', html`<${Mark} name="safe" /><b>${howMany('safe')}</b> lose nothing`)}${pick('loss', html`<${Mark} name="loss" /><b>${howMany('loss')}</b> risk writes`)}${pick('none', html`<${Mark} name="none" /><b>${howMany('none')}</b> no successor`)}</div></div>
   </section>`;
 }
 
