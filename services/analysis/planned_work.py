@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from services.analysis.catalog import Consequence, Severity
@@ -24,6 +24,7 @@ _NEVER_PLANNED = frozenset(
 """No downtime explains these: clients are waiting for a master that is up, or data is being damaged."""
 _DURING_A_SWITCH = frozenset({_Code.NO_WRITEABLE_MASTER, _Code.SECOND_WRITER})
 """The polls of the old and the new master can be from either side of the switch."""
+_SIGNS_OF_WRITES = (_Code.WRITABLE_REPLICA, _Code.ERRANT_GTID)
 _NOT_BY_REPLICAS = frozenset({_Code.MISSING_PRIVILEGES, _Code.FAILOVER_HELD_BACK})
 
 
@@ -37,7 +38,7 @@ class PlannedWork:
     """The servers that are being moved, rejoined or rebuilt."""
 
     def unexplained(
-        self, findings: Iterable[Finding], master: Instance | None, servers: Sequence[Instance]
+        self, findings: Sequence[Finding], master: Instance | None, servers: Sequence[Instance]
     ) -> Iterator[Finding]:
         away = self.subjects | {peer.key for peer in servers if peer.maintenance or _is_in_downtime(peer)}
         # A replica that can neither be promoted nor acknowledge is not missed.
@@ -45,8 +46,11 @@ class PlannedWork:
             server.key in away and not (server.sql_delay_seconds or server.has_replication_filters)
             for server in servers
         )
+        written = _written_replicas(findings) - self.subjects
         for finding in findings:
-            if finding.severity is Severity.CRITICAL:
+            if finding.code in _SIGNS_OF_WRITES and finding.server in written:
+                is_explained = self.is_switching
+            elif finding.severity is Severity.CRITICAL:
                 is_paused = master is not None and finding.server == master.key and _is_in_downtime(master)
                 is_explained = (is_paused and finding.code not in _NEVER_PLANNED) or (
                     self.is_switching and finding.code in _DURING_A_SWITCH
@@ -58,6 +62,12 @@ class PlannedWork:
                 is_explained = self.is_switching or finding.server in away or (is_short and is_missed)
             if not is_explained:
                 yield finding
+
+
+def _written_replicas(findings: Sequence[Finding]) -> set[InstanceKey]:
+    """Return the replicas that are writable and have taken writes, which no downtime explains."""
+    writable, errant = ({item.server for item in findings if item.code is code} for code in _SIGNS_OF_WRITES)
+    return writable & errant
 
 
 def _is_in_downtime(server: Instance) -> bool:

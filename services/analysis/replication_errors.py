@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from services.model.channel import Channel
 from services.model.instance import Instance
 
-__all__ = ["applier_error", "means_different_data", "receiver_error", "without_passwords"]
+__all__ = ["applier_error", "means_different_data", "receiver_error"]
 
 _APPLIER_ERRORS = {
     1007: "the database already exists",
@@ -45,8 +45,6 @@ _RECEIVER_ERRORS = {
     13114: "the source cannot send the binary logs that it needs",
 }
 _DATA_ERRORS = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1062, 1146, 1396, 1451, 1452, 1677, 1950})
-_SECRET = re.compile(r"\b(IDENTIFIED|\w*PASSWORD)\b.*", re.IGNORECASE | re.DOTALL)
-_DETAIL_CHARACTERS = 600
 _TABLE = re.compile(r"on table [`'\"]?(?:[^\s.;`'\"]+[`'\"]?\.)?[`'\"]?([^\s.;`'\"]+)")
 _KEY_OF_TABLE = re.compile(r"for key '([^'.]+)\.[^']+'")
 _ERROR_CODE = re.compile(r"(?:Error_code: (?:MY-)?|error )0*(\d{4,5})")
@@ -75,9 +73,3 @@ def _summarize_error(text: str, number: int | None, known: Mapping[int, str]) ->
 def means_different_data(channel: Instance | Channel) -> bool:
     """Return whether the SQL thread's error shows that the replica's data differs from its source's."""
     return channel.last_sql_errno in _DATA_ERRORS
-
-
-def without_passwords(error: str) -> str:
-    """Shorten an error. It can quote the failed statement, so cut it where a password may follow."""
-    head, mark, query = error.partition("Query: ")
-    return (head + mark + _SECRET.sub(r"\1 …", query))[:_DETAIL_CHARACTERS]

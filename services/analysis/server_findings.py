@@ -12,9 +12,8 @@ from services.analysis.replication_errors import (
     applier_error,
     means_different_data,
     receiver_error,
-    without_passwords,
 )
-from services.model.channel import OFFLINE_ERRNOS, Channel, ThreadState
+from services.model.channel import LOGIN_ERRNOS, OFFLINE_ERRNOS, Channel, ThreadState
 from services.model.commit_wait import DISK_FULL
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.holdings import relay_log_caution
@@ -37,7 +36,7 @@ _CHECK_FAILURES = {
     CheckOutcome.NOT_MYSQL: ("is not a MySQL server", "correct its report_port"),
     CheckOutcome.UNRESOLVED: ("has a name that does not resolve", "correct DNS, or its report_host"),
 }
-_LOGIN_ERRNOS = frozenset({1045, 1130, 1862, 2061, 3118})
+_DETAIL_CHARACTERS = 600
 
 
 def failed_check(server: Instance) -> tuple[str, str, str]:
@@ -97,7 +96,7 @@ def _thread_finding(server: Instance, channel: Instance | Channel, topology: Top
         if not means_different_data(channel):
             fix = f"correct the cause and run {start}; or else {rebuild_advice(server)}"
         fix = "; ".join(filter(None, (fix, relay_log_caution(server))))
-        detail = f"error {channel.last_sql_errno}: {without_passwords(channel.last_sql_error)}"
+        detail = f"error {channel.last_sql_errno}: {channel.last_sql_error[:_DETAIL_CHARACTERS]}"
         reason = f"the SQL thread of {key} has failed: {why}"
         return Finding(_Code.REPLICA_FAILED, key, reason, fix, detail, f"stopped: {why}")
     return None if _is_source_to_blame(channel, topology) else _idle_thread_finding(server, channel)
@@ -136,11 +135,11 @@ def _receiver_finding(server: Instance, channel: Instance | Channel, why: str) -
     first = "correct the cause"
     if source.is_detached:
         first, command, why = "make sure that it may follow again", "reattach-replica", "it was detached"
-    elif errno in _LOGIN_ERRNOS:
+    elif errno in LOGIN_ERRNOS:
         first = f"correct the replication account on {source}, or the password in the channel of {key}"
     elif errno in OFFLINE_ERRNOS:
         first, why = f"turn offline_mode off on {source}", "the source is in offline_mode"
-    detail = f"error {errno}: {without_passwords(channel.last_io_error)}" if channel.last_io_error else ""
+    detail = f"error {errno}: {channel.last_io_error}" if channel.last_io_error else ""
     fix = f"{first}, then run `orchestray -c {command} -i {key}`"
     reason = f"{key} cannot replicate from {source}: {why}"
     return Finding(_Code.REPLICA_FAILED, key, reason, fix, detail, f"IO thread: {why}")
@@ -155,7 +154,7 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
         amount = "errant transactions" if server.is_mariadb else pluralize(gtids.count, "errant transaction")
         fix = (
             f"read them with mysqlbinlog in the files that `orchestray -c locate-gtid-errant -i {key}` "
-            f"names, and {rebuild_advice(server)}"
+            f"names, save what you need, and {rebuild_advice(server)}"
         )
         if not server.is_mariadb and server.replication_running:
             fix += (

@@ -27,6 +27,7 @@ def duplicate_server_id_warning(facts: Facts) -> str:
         return ""
     return (
         f"SHOW REPLICAS on {source.key} omits {pluralize(source.unlisted_replicas, 'connected replica')}, "
-        f"which a failover would leave behind. This happens when replicas share a server_id: {_FIX}. "
+        f"which a failover would leave behind. A reconnect causes this for a few seconds. If it lasts, "
+        f"replicas share a server_id: {_FIX}. "
         "If it is a binary log reader, such as mysqlbinlog, give it an account of its own instead"
     )

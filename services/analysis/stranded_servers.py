@@ -16,6 +16,7 @@ from services.cluster_record.record import MemberState, Role
 from services.cluster_record.reused_gtids import why_cannot_catch_up
 from services.cluster_record.write_gate import WriteReason
 from services.model.binlog_gap import without_unlogged_history
+from services.model.channel import LOGIN_ERRNOS
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
@@ -231,7 +232,11 @@ def rejoin_or_rebuild(server: Instance, master: Instance, topology: Topology) ->
         refused = f"{server.master_key} refuses to send its binary log to {key} (error 1236)"
         return f"{refused}: correct the cause and run {start}, or else {rebuild}"
     if server.master_key == master.key:
-        return f"{key} does not replicate from {master.key}: correct the cause, then run {start}"
+        fix = f"correct the cause, then run {start}"
+        if server.last_io_errno in LOGIN_ERRNOS:
+            restart = f"`orchestray -c restart-replica -i {key} --force`"
+            fix = f"correct the replication account, or the password in the channel, then run {restart}"
+        return f"{key} does not replicate from {master.key}: {fix}"
     return f"`orchestray -c rejoin -i {key}` makes it a replica of {master.key} again"
 
 

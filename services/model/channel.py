@@ -16,6 +16,7 @@ from services.model.value import Value
 
 __all__ = [
     "GROUP_CHANNELS",
+    "LOGIN_ERRNOS",
     "NETWORK_ERRNOS",
     "NO_TLS",
     "OFFLINE_ERRNOS",
@@ -28,6 +29,8 @@ __all__ = [
 
 GROUP_CHANNELS = "group_replication_"
 """The name prefix of Group Replication channels."""
+LOGIN_ERRNOS = frozenset({1045, 1130, 1862, 2061, 3118})
+"""The errors of an IO thread whose account or password the source refuses."""
 OFFLINE_ERRNOS = frozenset({3032, 6400})
 """IO thread errors for a source in ``offline_mode``: ER_SERVER_OFFLINE_MODE, without and with a reason."""
 _RELAY_LOG_ERRNOS = frozenset({1594, 13121})

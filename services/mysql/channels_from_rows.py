@@ -16,6 +16,7 @@ from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, shared_key
+from services.model.quoted_statements import without_passwords
 from services.mysql.column_values import flag, strip_newlines, text
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
@@ -170,7 +171,7 @@ def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
         applier_state=_thread_state(row["Replica_SQL_Running"]),
         last_io_error=text(row["Last_IO_Error"]),
         last_io_errno=int(row["Last_IO_Errno"]),
-        last_sql_error=text(row["Last_SQL_Error"]),
+        last_sql_error=without_passwords(text(row["Last_SQL_Error"])),
         last_sql_errno=int(row["Last_SQL_Errno"]),
         waits_for_disk_space=_waits_for_disk_space(row),
         using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",

@@ -261,7 +261,7 @@ def _catch_up_sources(
             useful,
             key=lambda peer: (
                 -(peer.gives - have).count,
-                bool(peer.errant),
+                bool(peer.errant) or peer.instance.has_skipped_transaction,
                 peer.unapplied_transactions.count,
                 peer.key,
             ),

@@ -17,7 +17,8 @@ def test_the_reference_is_current(page) -> None:
 
 
 def test_the_commands_that_findings_name_exist_with_their_flags() -> None:
-    named = [words.split() for words in re.findall(r"`([a-z]+-[a-z -]+)`", findings())]
+    quoted = re.findall(r"`(?:orchestray -c )?([a-z]+-[a-z-]+[^`]*)`", findings())
+    named = [re.findall(r"^\S+|--[a-z-]+", words) for words in quoted]
     assert len(named) > 10
     for command, *flags in named:
         assert set(flags) <= {f"--{flag}" for flag in COMMANDS[command].flags}, command

@@ -19,6 +19,7 @@ from services.changes.steps.relay_logs import (
     is_applier_behind,
     search_relay_log,
 )
+from services.model.quoted_statements import without_passwords
 from services.mysql.connection import Row
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -40,7 +41,8 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: FencedS
         if channel is None:
             raise StepFailedError(step, "it no longer has a replication channel")
         if int(channel["Last_SQL_Errno"]):
-            raise NoProgressError(step, f"its SQL thread stopped with {channel['Last_SQL_Error']!r}")
+            why = without_passwords(str(channel["Last_SQL_Error"]))
+            raise NoProgressError(step, f"its SQL thread stopped with {why!r}")
         if channel["Replica_SQL_Running"] != "Yes" and not started:
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True

@@ -22,6 +22,7 @@ from services.changes.steps.relay_logs import (
 )
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.changes.steps.source_names import source_of
+from services.model.quoted_statements import without_passwords
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
@@ -133,7 +134,8 @@ async def _wait_running(
 def _not_running(step: Step, channel: Row | None) -> StepFailedError:
     error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
     applies = " (its SQL thread runs)" if _are_running(channel, ("Replica_SQL_Running",)) else ""
-    return StepFailedError(step, f"Replication not running: {error or 'it has not connected yet'}{applies}")
+    why = without_passwords(str(error or "it has not connected yet"))
+    return StepFailedError(step, f"Replication not running: {why}{applies}")
 
 
 def _are_running(channel: Row | None, threads: tuple[str, ...]) -> bool:

@@ -15,6 +15,7 @@ from services.changes.steps.by_position import wait_relay_log_executed
 from services.changes.steps.public_key import retry_with_public_key
 from services.changes.steps.relay_logs import channel_of, executed_on, parse_set, read_position
 from services.model.channel import OFFLINE_ERRNOS
+from services.model.quoted_statements import without_passwords
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -58,7 +59,8 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
         if covering and (has_failed or int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS):
             raise StepFailedError(step, f"it cannot read from {step.source}: {channel['Last_IO_Error']!r}")
         if int(channel["Last_SQL_Errno"]):
-            raise NoProgressError(step, f"its SQL thread stopped with {channel['Last_SQL_Error']!r}")
+            why = without_passwords(str(channel["Last_SQL_Error"]))
+            raise NoProgressError(step, f"its SQL thread stopped with {why!r}")
         if channel["Replica_SQL_Running"] != "Yes" and not started:
             await env.sessions.stopped(step.instance)  # a START waits for a STOP
             await session.act(session.dialect.start_applier, step=str(step.number))

@@ -31,6 +31,7 @@ from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.source_names import configured_source, source_endpoint, source_of
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import InstanceKey
+from services.model.quoted_statements import without_passwords
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_file
@@ -213,6 +214,7 @@ async def _wait_until(
         if now != at:
             at, since = now, time.monotonic()
         if time.monotonic() - since > env.timing.no_progress:
-            why = channel["Last_SQL_Error"] or channel["Last_IO_Error"] or f"it is stuck at {now}"
+            failure = without_passwords(str(channel["Last_SQL_Error"] or ""))
+            why = failure or channel["Last_IO_Error"] or f"it is stuck at {now}"
             raise StepFailedError(step, f"{session.key} did not {what}: {why}")
         await asyncio.sleep(backoff.next())

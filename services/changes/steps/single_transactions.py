@@ -26,6 +26,7 @@ from services.changes.steps.relay_logs import (
 from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.quoted_statements import without_passwords
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
@@ -118,8 +119,8 @@ async def _retry_with_one_worker(step: Step, env: Environment, session: FencedSe
     seen = int(before["Last_SQL_Errno"])
     if channel and seen != STOPPED_BY_ANOTHER_WORKER and int(channel["Last_SQL_Errno"]) not in (0, seen):
         errors = f"{channel['Last_SQL_Errno']}, previously {seen}"
-        reason = f"its SQL thread now fails with a different error ({errors}): {channel['Last_SQL_Error']}"
-        raise StepFailedError(step, reason)
+        why = without_passwords(str(channel["Last_SQL_Error"]))
+        raise StepFailedError(step, f"its SQL thread now fails with a different error ({errors}): {why}")
 
 
 def _has_failed(channel: Row) -> bool:

@@ -283,6 +283,12 @@ def _consequences(
     ):
         yield f"this loses at least {pluralize(loss.at_least, 'transaction')}: {loss.transactions}"
     yield from (f"{chosen.key} {text}" for text in drawbacks(chosen.instance, failed))
+    for holder in option.holders:
+        if holder.instance.has_skipped_transaction:
+            yield (
+                f"{chosen.key} catches up from {holder.key}, which has skipped a transaction: if it had not "
+                f"received that one itself, it lacks its rows too, so compare them with {failed.key}"
+            )
     if not chosen.instance.log_replica_updates_enabled:
         yield from (f"{key} is left behind: {why}" for key, why in followers.lost.items())
     if followers.repointed and is_offline(chosen.instance):

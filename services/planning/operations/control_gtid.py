@@ -95,11 +95,16 @@ def skip(subject: Subject) -> _Steps:
 
 
 def skip_notes(subject: Subject) -> tuple[str, ...]:
-    return (
-        f"the data of {subject.instance.key} may then differ from its master's, so it is tagged "
+    replica = subject.instance
+    tagged = (
+        f"the data of {replica.key} may then differ from its master's, so it is tagged "
         f"{SKIPPED_TRANSACTION}: until it is rebuilt or untagged, it is no donor for a rebuild, and is "
-        "promoted only if no other replica has all acknowledged writes",
+        "promoted only if no other replica has all acknowledged writes"
     )
+    peers = (peer for peer in subject.cluster if peer.master_key == replica.master_key)
+    if any(peer.is_last_check_valid and peer.replication_running for peer in peers):
+        return (tagged,)
+    return tagged, "no other replica is replicating: until one has this transaction, a failover loses it"
 
 
 def _errant_gtids(subject: Subject) -> str:

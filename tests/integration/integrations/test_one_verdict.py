@@ -72,6 +72,15 @@ def test_a_duplicate_key_is_repaired_by_a_rebuild(watch):
     assert replica.query("SELECT port FROM app.written WHERE id = 1") == [{"port": 2}]
 
 
+def test_a_password_in_a_failed_statement_is_shown_nowhere(watch):
+    dba, cluster, master, replica, _ = watch()
+    write_on_replica(replica, "CREATE USER bob", is_logged=False)
+    master.execute("CREATE USER bob IDENTIFIED BY 'S3cretPw'")
+    dba.is_told("warning", FAILED, replica, "CREATE USER", "IDENTIFIED …")
+    shown = dba.show("shop", "--json").stdout + str(cluster.node.api("problems"))
+    assert "IDENTIFIED" in shown and "S3cretPw" not in shown and "IDENTIFIED WITH" not in shown
+
+
 def test_a_replica_that_skipped_a_transaction_is_no_donor_and_the_last_choice(watch):
     dba, cluster, master, replica, other = watch()
     run_command(cluster, "register-candidate", "-i", replica.key, "-R", "prefer")

@@ -11,9 +11,9 @@ from services.analysis.catalog import CATALOG, Severity, severity_of
 from services.analysis.families import families_of
 from services.analysis.finding import split_message
 from services.analysis.remedies import commands_in
-from services.analysis.replication_errors import without_passwords
 from services.cluster_record.record import NO_CLUSTER_RECORD
 from services.model.instance import CheckOutcome, Observation, ThreadState
+from services.model.quoted_statements import without_passwords
 from services.model.records.recoveries import OPERATION, AnalysisEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
@@ -143,6 +143,22 @@ def test_no_downtime_hides_hanging_commits():
     top = {**LOSSLESS, "semi_sync_master_clients": 0, **DOWNTIME}
     found = verdict(*trio(top, ACKS | DOWN | DOWNTIME, **ACKS | DOWN | DOWNTIME))
     assert codes(found) == [(Code.COMMITS_BLOCKED, M)]
+
+
+def test_no_downtime_hides_a_writable_replica_that_has_taken_writes():
+    ours, theirs = (f"00020192-{part}-1111-1111-111111111111" for part in ("1111", "2222"))
+    top = {"server_uuid": theirs, "executed_gtid_set": f"{theirs}:1", "gtid_mode": "ON"}
+    writable = {**top, "server_uuid": ours, "read_only": False, "using_oracle_gtid": True, **DOWNTIME}
+    assert not verdict(master(M, **top), replica(R2, M, **writable))
+    writable["executed_gtid_set"] += f",{ours}:1"
+    found = codes(verdict(master(M, **top), replica(R2, M, **writable)))
+    assert {(Code.WRITABLE_REPLICA, R2), (Code.ERRANT_GTID, R2)} <= set(found)
+
+
+def test_a_replica_whose_login_failed_in_a_failover_is_told_about_the_password():
+    refused = {"receiver_state": ThreadState.OTHER, "last_io_errno": 1045, "last_io_error": "Access denied"}
+    (finding,) = verdict(*trio(**refused, is_downtimed=True, downtime_reason="lost-in-recovery"))
+    assert "password in the channel" in finding.remedy
 
 
 def test_a_running_operation_explains_only_what_it_causes():

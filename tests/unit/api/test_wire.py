@@ -68,6 +68,9 @@ IsReadOnly Reasons Severity
 """
 
 NOT_ON_THE_WIRE = {
+    "has_skipped_transaction",
+    "lacks_clone_plugin",
+    "waits_for_disk_space",
     "is_desynced",
     "contact_at",
     "received_at",

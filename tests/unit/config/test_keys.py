@@ -72,6 +72,7 @@ OWN_DEFAULTS = {
     "PagerDutyRoutingKey": Secret(),
     "PagerDutyURL": "https://events.pagerduty.com/v2/enqueue",
     "WebhookRetrySeconds": 600,
+    "WebhookFindings": False,
     "LeaseMilliseconds": 3000,
     "LeaseRenewMilliseconds": 1000,
     "NodeDirectory": "",

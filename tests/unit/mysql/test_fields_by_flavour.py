@@ -109,6 +109,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "replicas": EVERYWHERE,
     "registered_replicas": EVERYWHERE,
     "dump_threads": EVERYWHERE,
+    "lacks_clone_plugin": EVERYWHERE,
     "missing_feature_privileges": EVERYWHERE,
     "lacking_privileges": WITH_PRIVILEGE_CHECK,
     "missing_grant": WITH_PRIVILEGE_CHECK,

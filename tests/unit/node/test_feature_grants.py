@@ -55,3 +55,7 @@ def test_automatic_rejoin_needs_a_grant_to_read_the_replication_account():
     expected = ["SELECT ON mysql.slave_master_info"]
     assert suggested_grants("8.4.0", "PROCESS", has_account=False, RejoinPolicy="auto") == expected
     assert suggested_grants("8.4.0", "PROCESS", has_account=False, RejoinPolicy="report") == []
+
+
+def test_a_grant_that_the_account_already_has_is_not_suggested():
+    assert suggested_grants("8.4.0", "SELECT", has_account=False, RejoinPolicy="auto") == []

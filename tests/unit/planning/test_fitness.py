@@ -111,6 +111,14 @@ def test_the_successor_first_catches_up_from_an_offline_replica_that_is_ahead():
     assert (plan.successor, only_step(plan, StepKind.COVER).source) == (key("b"), key("a"))
 
 
+def test_a_failover_says_when_the_successor_catches_up_from_a_replica_that_skipped_a_transaction():
+    skipped = replica("a", "m:1-6", has_skipped_transaction=True)
+    plan = plan_of(master(), skipped, replica("b"))
+    assert plan.successor == key("b") and "has skipped a transaction" in " ".join(plan.consequences)
+    plan = plan_of(master(), skipped, replica("b", "m:1-6"))
+    assert plan.successor == key("b") and not plan.consequences
+
+
 @pytest.mark.parametrize(
     ("semi_sync", "ahead", "successor"),
     [({}, replica, "a"), (LOSSLESS, acknowledging, "a"), (LOSSLESS, replica, "b")],
