@@ -238,3 +238,18 @@ async def test_a_scrape_of_two_thousand_servers_is_cheap(node: MemoryNode, http:
         took.append(time.process_time() - began)
     check_speed(sorted(took)[2], 0.1)
     print(f"\n{1000 * sorted(took)[2]:.1f} ms of processor time a scrape")
+
+
+async def test_the_lag_of_a_group_member_is_exported(node: MemoryNode, http: httpx.AsyncClient) -> None:
+    group = {"replication_group_name": "g", "replication_group_member_state": "ONLINE"}
+    primary = master(M, suggested_cluster_alias="orders", replication_group_member_role="PRIMARY", **group)
+    secondary = master(
+        R1,
+        read_only=True,
+        replication_group_member_role="SECONDARY",
+        replication_group_primary_key=M,
+        replication_lag_seconds=40,
+        **group,
+    )
+    node.set_instances([primary, secondary])
+    assert value(await scrape(http), "orchestray_replica_lag_seconds", cluster="orders", server=str(R1)) == 40
