@@ -23,11 +23,10 @@ def duplicate_server_id_warning(facts: Facts) -> str:
     ]:
         return f"{'; '.join(shared)}, so a failover to one of them loses the others: {_FIX}"
     known = len(source.registered_replicas) + source.unlisted_replicas <= facts.count_replicas
-    if known or not source.unlisted_replicas or not facts.is_valid:
+    if known or not source.unlisted_replicas or source.is_unlisted_new or not facts.is_valid:
         return ""
     return (
         f"SHOW REPLICAS on {source.key} omits {pluralize(source.unlisted_replicas, 'connected replica')}, "
-        f"which a failover would leave behind. A reconnect causes this for a few seconds. If it lasts, "
-        f"replicas share a server_id: {_FIX}. "
+        f"which a failover would leave behind. If it lasts, replicas share a server_id: {_FIX}. "
         "If it is a binary log reader, such as mysqlbinlog, give it an account of its own instead"
     )

@@ -118,6 +118,7 @@ class Instance(Value, frozen=True, kw_only=True):
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server
     unlisted_replicas: int = 0  # GTID dump threads beyond those
+    is_unlisted_new: bool = False  # only the last poll saw them, as during a replica's reconnect
     dump_threads: tuple[DumpThread, ...] = ()
     binlog_readers: tuple[InstanceKey, ...] = ()  # derived: listed addresses that are not those of replicas
 

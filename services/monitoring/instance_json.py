@@ -29,7 +29,7 @@ _NOT_STORED = frozenset(
         "checked_at", "seen_at", "last_check_outcome", "last_check_error",
         "binlog_coordinates_stale_seconds", "lacking_privileges", "missing_grant", "downtimed_at",
         "last_check_errno", "refused_connections", "is_refusing_connections", "commit_wait",
-        "binlog_readers", "missing_feature_privileges", "lacks_clone_plugin",
+        "binlog_readers", "missing_feature_privileges", "lacks_clone_plugin", "is_unlisted_new",
         "cluster_record",  # stored per cluster
         "holds_backend",  # differs between nodes
     }

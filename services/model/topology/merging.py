@@ -116,6 +116,8 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             "commit_wait": seen.commit_wait,
             "is_refusing_connections": bool(known.seen_at)
             and fresh.refused_connections > known.refused_connections,
+            "is_unlisted_new": bool(known.seen_at and fresh.unlisted_replicas)
+            and not known.unlisted_replicas,
             "binlog_coordinates_stale_seconds": _seconds_without_writes(known, fresh, began),
             "received_at": _received_at(known, fresh.read_coordinates, began),
             "semi_sync_unbroken": _is_lossless(fresh)
@@ -152,6 +154,7 @@ def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str
             **_timing_fields(known, seen.latency_seconds, began, utc),
             "uptime_seconds": seen.uptime_seconds,
             "is_refusing_connections": False,  # otherwise its state would have changed
+            "is_unlisted_new": False,
             "binlog_coordinates_stale_seconds": 0.0 if writes else _accumulated_idle_seconds(known, began),
             "received_at": _received_at(known, read, began),
             "semi_sync_unbroken": known.semi_sync_unbroken and not has_lapsed,

@@ -69,6 +69,7 @@ IsReadOnly Reasons Severity
 
 NOT_ON_THE_WIRE = {
     "has_skipped_transaction",
+    "is_unlisted_new",
     "lacks_clone_plugin",
     "waits_for_disk_space",
     "is_desynced",

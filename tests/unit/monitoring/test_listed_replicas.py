@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from services.analysis import AnalysisCode, AnalysisPolicy, analyze
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.mysql.instance_from_answers import DiscoveryPolicy, _replica_fields
@@ -116,6 +117,16 @@ def test_many_readers_with_one_account_are_not_replicas_that_share_an_id():
     readers = (client(0, f"cdc{n}", "cdc", registers=False) for n in range(4))
     inventory, shown = discover(source(*PAIR, *readers), *SERVERS)
     assert (len(shown), inventory.topology(2.0).instances[MASTER].unlisted_replicas) == (3, 0)
+
+
+def test_a_spare_dump_thread_is_reported_only_if_the_next_poll_sees_it_too():
+    inventory, _ = discover(source(*PAIR), *SERVERS)
+    spare, warnings = source(*PAIR, client(0, "10.0.0.2", registers=False)), []
+    for now in (2.0, 3.0):
+        inventory.observe([ok(spare)], now=now, utc=UTC)
+        entries = analyze(inventory.topology(now), AnalysisPolicy())
+        warnings.append(any(AnalysisCode.DUPLICATE_SERVER_ID in item.structure_analysis for item in entries))
+    assert warnings == [False, True]
 
 
 def test_a_reader_that_acknowledges_commits_is_still_an_unknown_semi_sync_client():
