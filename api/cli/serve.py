@@ -187,7 +187,8 @@ class _Supervisor:
         self._is_up = True  # some actors may be running even if the command failed
         if code != 0 and not self._stop.is_set():
             status = head.exit_code()
-            raise HeadFailedError(output if status is None else f"Ray exited unexpectedly (status {status})")
+            why = output or f"orchestray up ended with status {code} and no message: start again"
+            raise HeadFailedError(why if status is None else f"Ray exited unexpectedly (status {status})")
         for line in output.splitlines():
             if line.startswith("store: "):  # Ray prints to the same stream
                 self._output.say(line)
