@@ -307,6 +307,7 @@ def test_a_writable_former_replica_is_accepted_as_master_or_set_read_only(cluste
             len({cluster.rehearsal(server).get("ClusterId") for server in (old, suspect)} - {"", None}) == 2
         )
     )
+    cluster.until(lambda: "detached" in {member["Place"] for member in cluster.record(old)["Members"]})
     old.kill()
     cluster.node.wait_for_log(f"{suspect.key} is writable and does not replicate from", 30)
 
