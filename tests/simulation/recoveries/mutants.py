@@ -56,7 +56,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "a refusal names no command": (
         "no named command restores writes",
-        ((master_recovery, "accept_loss_advice", lambda _: ""),),
+        ((master_recovery, "refused_loss_advice", lambda *_: ""),),
     ),
     "must_not is no ban": (
         "its rule is must_not",
