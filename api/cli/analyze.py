@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
 import sys
 import time
 from collections import defaultdict
@@ -21,6 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from api.cli.closed_pipe import discard_output
 from api.wire.analyses import analysis_to_wire
 from api.wire.codecs import dumps
 from api.wire.instance_reading import WireError, instance_from_wire
@@ -72,7 +72,7 @@ def run(argv: Sequence[str]) -> int:
         print(f"{_PROGRAM}: {options.file}: {error}", file=sys.stderr)
         return 1
     except BrokenPipeError:  # the reading end of the pipe was closed
-        sys.stdout = open(os.devnull, "w")  # noqa: PTH123, SIM115 - for the flush at exit
+        discard_output()
         return 1
     return 0
 

@@ -14,6 +14,7 @@ from urllib.parse import quote
 from api.cli.client.http import Api, NoSuchRouteError, choose_api
 from api.cli.client.options import ClientError, Options, parse
 from api.cli.client.profile import environment_with_profile
+from api.cli.closed_pipe import discard_output
 from api.cli.verdict_printer import UNKNOWN, VerdictPrinter, status_of
 from services.model.escaping import one_line
 
@@ -50,7 +51,7 @@ def run(words: Sequence[str]) -> int:
             json.dumps(reply, indent=2) if "--json" in words else "\n".join(printer.lines(reply)), flush=True
         )
     except BrokenPipeError:  # the reader has seen enough
-        sys.stdout = open(os.devnull, "w")  # noqa: PTH123, SIM115 - for the flush at exit
+        discard_output()
     except (NoSuchRouteError, KeyError, TypeError):
         return _fail("the node does not report findings: check -U and ORCHESTRATOR_API, or upgrade the node")
     except (ClientError, OSError, ValueError) as error:

@@ -24,6 +24,7 @@ from api.cli.client.options import FLAGS, ClientError, Options, parse
 from api.cli.client.paths import UNSENDABLE, may_change, request_path
 from api.cli.client.printers import json_line, plan
 from api.cli.client.profile import environment_with_profile
+from api.cli.closed_pipe import discard_output
 from services.model.escaping import one_line
 
 __all__ = ["current_name", "refuse_unknown_flags", "run"]
@@ -39,7 +40,7 @@ def run(argv: Sequence[str], commands: Mapping[str, Command] = COMMANDS) -> int:
     except ClientError as error:
         _print_error(f"{PROGRAM}[{os.getpid()}]: {error}")
     except BrokenPipeError:  # the reading end of the pipe was closed
-        sys.stdout = open(os.devnull, "w")  # noqa: PTH123, SIM115 - for the flush at exit
+        discard_output()
     except KeyboardInterrupt:
         _print_error(f"{PROGRAM}[{os.getpid()}]: interrupted")
     return 1
