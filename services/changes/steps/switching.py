@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 from services.changes.commit_locks import STATE_QUERY, CommitLock
@@ -112,6 +112,9 @@ async def _prepare_commit_lock(step: Step, env: Environment, old: FencedSession)
         # The lock forbids this. A position from before the switch suffices: a replica skips its own events.
         await _set_start_position(step, env, old)
     exempt = await exempt_accounts_on(old)
+    # The lock closes the unused tables, which is most of its cost. This does so without blocking any client.
+    with suppress(StatementError):  # a missing privilege is reported with the lock
+        await old.act("FLUSH LOCAL TABLES", step=str(step.number), timeout=env.timing.statement)
     env.state.commit_lock = await env.commit_locks.open(
         old.key, exempt, env.login, env.mandate, timeout=env.timing.statement
     )
