@@ -51,6 +51,7 @@ from api.routes import (
     recovery,
     refused,
     registrations,
+    routine_work,
     rules,
     stream,
     tags,
@@ -61,7 +62,7 @@ from api.routes.routing import read_router, route
 from api.wire.codecs import key_to_wire
 from services.config import Settings
 from services.leadership.forwarding.client import CHALLENGE_PATH
-from services.model.request_errors import NodeError, OperationRunningError
+from services.model.request_errors import NodeError, OperationRunningError, RequestUnconfirmedError
 from services.model.tags import InvalidTagError
 from services.node.interface import Node
 from services.node.startup_checks import refuse_unsupported
@@ -82,6 +83,7 @@ _API_MODULES = (
     tags,
     pools,
     recovery,
+    routine_work,
     operations,
     outlooks,
     page,
@@ -221,9 +223,11 @@ async def _handle_request_error(request: Request, error: Exception) -> Response:
         "Message": api.message_prefix + str(error),
         "Details": None if key is None else key_to_wire(key),
     }
-    # The web page reacts to these two errors, and must not depend on their wording.
+    # The web page and the client react to these errors, and must not depend on their wording.
     if isinstance(error, OperationRunningError):
         body["ErrorCode"] = "still-running"
+    elif isinstance(error, RequestUnconfirmedError):
+        body["ErrorCode"] = "unconfirmed"
     elif PLAN_CHANGED in str(error):
         body["ErrorCode"] = "plan-changed"
     return json_reply(body, _STATUS_BY_ERROR.get(type(error), 500))

@@ -139,7 +139,10 @@ class Gateway:
         if self._name != GATEWAY or not settings.HAProxyAgentAddress or settings.ObserveOnly:
             return None
         host, port = parse_listen_address(settings.HAProxyAgentAddress)
-        return await HAProxyAgent(node).start(await self._bind(host, port, "HAProxyAgentAddress"))
+        agent, topology = HAProxyAgent(node), TopologyClient()
+        server = await agent.start(await self._bind(host, port, "HAProxyAgentAddress"))
+        self._periodic.every(1.0, lambda: best_effort(agent.report_unrouted(topology.unrouted)))
+        return server
 
     async def _create_api_node(self, snapshot: Push, settings: Settings) -> ApiNode:
         clock = LeaderClock()

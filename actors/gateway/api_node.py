@@ -207,6 +207,14 @@ class ApiNode:
     async def locate_errant(self, key: InstanceKey) -> tuple[str, ...]:
         return await self._topology.locate_errant(key)
 
+    async def poll(self, key: InstanceKey, others: tuple[InstanceKey, ...]) -> None:
+        heartbeat_seconds = self.settings.InstanceHeartbeatMilliseconds / 1000
+        await self._topology.fresh_view_of(key, others, heartbeat_seconds=heartbeat_seconds)
+        await self._catch_up()
+
+    async def count_clients(self, key: InstanceKey) -> int:
+        return await self._topology.count_clients(key)
+
     async def hostname_resolves(self) -> dict[str, tuple[str, int]]:
         return await self._topology.hostname_resolves()
 

@@ -23,7 +23,7 @@ from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, retry_until_started
 from services.changes.cluster_view import ClusterView
-from services.changes.errors import ChangeRefusedError, TryAgainError
+from services.changes.errors import ChangeInterruptedError, ChangeRefusedError, TryAgainError
 from services.changes.reasons import OBSERVING
 from services.host.process_lock import ProcessLock
 from services.host.tasks import TaskSet
@@ -177,6 +177,8 @@ class LeaderActor:
         work = self._operations.start(translate_store_errors(operation))
         try:
             result = await asyncio.shield(work)
+        except ChangeInterruptedError as error:
+            raise RequestUnconfirmedError(str(error)) from None
         except ChangeRefusedError as error:
             raise RefusedError(str(error)) from None
         if dry_run or result.instances:

@@ -213,6 +213,13 @@ class TopologyActor:
     async def locate_errant(self, key: InstanceKey) -> tuple[str, ...]:
         return await self._running.servers.locate_errant(key)
 
+    async def count_clients(self, key: InstanceKey) -> int:
+        return await self._running.servers.count_clients(key)
+
+    async def unrouted(self, keys: frozenset[InstanceKey]) -> None:
+        """Record which servers HAProxy's writer checks do not name."""
+        self._running.servers.store_sync.set_unrouted(keys)
+
     async def forget(self, keys: list[InstanceKey]) -> None:
         await self._running.servers.forget(keys)
 

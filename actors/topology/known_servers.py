@@ -18,12 +18,13 @@ from actors.topology.single_checks import check_once, locate_errant
 from services.config import Settings
 from services.host.timeouts import wait_for
 from services.host.times import add_seconds, utc_now
-from services.model.instance import Instance, Observation
+from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.model.poll_reports import FullReport, Report
 from services.model.records.recoveries import ReportEvent
 from services.model.rejoin_state import errant_or_extra_gtids
 from services.model.request_errors import (
+    LoginRefusedError,
     NodeError,
     RefusedError,
     RequestUnconfirmedError,
@@ -34,6 +35,8 @@ from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_changes import Changes, confirming_polls
 from services.monitoring.store_sync import StoreSync
+from services.mysql.active_clients import count_active_clients
+from services.mysql.errors import MySQLError
 from services.node.hostnames import look_up, refresh_hostnames
 from services.policies.polling import login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
@@ -92,7 +95,7 @@ class KnownServers:
             except InvalidInstanceKeyError as error:
                 self._event("configuration", f"DiscoverySeeds: {error}", NO_KEY, "")
         for key in seeds:
-            self.inventory.add(key, time.monotonic(), explicit=True)
+            self.inventory.add(key, time.monotonic(), is_seed=True)
         self.store_sync.seed(seeds)
 
     # probe reports
@@ -378,6 +381,12 @@ class KnownServers:
             raise RefusedError(f"{key}: no errant-gtid", None)
         return await locate_errant(known, errant, self._settings())
 
+    async def count_clients(self, key: InstanceKey) -> int:
+        """Count the clients that are using a server. One that cannot be read has none to wait for."""
+        with contextlib.suppress(MySQLError):
+            return await count_active_clients(self._resolve_known(key), login(self._settings()))
+        return 0
+
     async def forget(self, keys: list[InstanceKey]) -> None:
         """Remove servers from memory and the store. Raises UnknownInstanceError before removing any."""
         keys = list(map(self._resolve_known, keys))
@@ -419,4 +428,5 @@ class KnownServers:
 def _check_failed_error(observation: Observation) -> RefusedError:
     words = observation.outcome.orchestrator_error_text
     reason = observation.error or observation.outcome.value
-    return RefusedError(f"{observation.key}: {reason}{f' ({words})' if words else ''}")
+    kind = LoginRefusedError if observation.outcome is CheckOutcome.DENIED else RefusedError
+    return kind(f"{observation.key}: {reason}{f' ({words})' if words else ''}")

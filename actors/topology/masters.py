@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import secrets
+from collections.abc import Iterable
 
 from actors.clients import LeaderClient
 from services.analysis.readers import ReaderTracker, ReadVerdicts
 from services.config import Settings
 from services.integrations.publish.masters import PublishedMaster, masters_to_publish
+from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError
 from services.model.topology.tree import Topology
 from services.policies.integrations import publishes_masters, routes_reads
@@ -28,11 +30,11 @@ class MasterReports:
         self._masters: tuple[PublishedMaster, ...] = ()
         self._version = ""
 
-    def update_readers(self, topology: Topology, settings: Settings) -> bool:
+    def update_readers(self, topology: Topology, settings: Settings, retired: Iterable[InstanceKey]) -> bool:
         """Decide again which servers may serve reads, and return whether that has changed."""
         if not routes_reads(settings):
             return False
-        readers = self._tracker.update(topology, settings.ReasonableReplicationLagSeconds)
+        readers = self._tracker.update(topology, settings.ReasonableReplicationLagSeconds, retired)
         if has_changed := readers != self.readers:
             self.readers = readers
         return has_changed

@@ -199,7 +199,7 @@ class RunningTopology:
         self._periodic.spawn(servers.store_sync.save_cluster_records())
 
     async def _report_masters(self) -> None:
-        if self._masters.update_readers(self.servers.now(), self.settings):
+        if self._masters.update_readers(self.servers.now(), self.settings, self.servers.inventory.retired):
             self.gateways.changed()
         await self._masters.send(self.servers.now(), self.settings)
 

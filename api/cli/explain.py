@@ -1,4 +1,4 @@
-"""``orchestray rehearse CLUSTER``, ``explain UID`` and ``replay UID``: shortcuts for ``orchestray -c``.
+"""``orchestray rehearse CLUSTER``, ``explain [UID]`` and ``replay [UID]``: shortcuts for ``orchestray -c``.
 
 They accept the options of ``orchestray -c``, and ``--json`` to print the raw API response.
 """
@@ -15,8 +15,8 @@ __all__ = ["run"]
 
 _SUBJECTS = {
     "rehearse": ("CLUSTER", "-a", "v2/clusters/{}/rehearsal"),
-    "explain": ("UID", "--uid", "v2/recoveries/{}"),
-    "replay": ("UID", "--uid", "v2/recoveries/{}"),
+    "explain": ("[UID]", "--uid", "v2/recoveries/{}"),
+    "replay": ("[UID]", "--uid", "v2/recoveries/{}"),
 }
 """Maps each command to its argument's name, the equivalent client option, and the API path."""
 
@@ -26,10 +26,16 @@ def run(words: Sequence[str]) -> int:
     name, *rest = words
     subject_name, option, path = _SUBJECTS[name]
     options = [word for word in rest if word != "--json"]
+    if subject_name != "CLUSTER" and (not options or options[0].startswith("-")) and not _asks_help(options):
+        options = ["last", *options]
     if not options or options[0].startswith("-"):
         print(f"usage: orchestray {name} {subject_name} [--json] [-U URL] …", file=sys.stderr)
-        return 0 if options[:1] in (["-h"], ["--help"]) else 2
+        return 0 if _asks_help(options) else 2
     subject, *options = options
     if "--json" in rest:
         return run_client([*options, "-c", "api", "-P", path.format(quote(subject, safe=":"))])
     return run_client([*options, "-c", name, option, subject])
+
+
+def _asks_help(options: list[str]) -> bool:
+    return options[:1] in (["-h"], ["--help"])

@@ -24,8 +24,13 @@ Work with a running node (ORCHESTRATOR_API or -U, by default http://localhost:30
   orchestray -c topology -a CLUSTER   show a replication tree
   orchestray -c replication-analysis  list current failures
   orchestray rehearse CLUSTER         show what would happen if the master died now
-  orchestray explain UID              show what a recovery decided and did; `replay` recomputes it
+  orchestray explain [UID]            show what the last recovery decided and did; `replay` recomputes it
   orchestray -c help                  list all client commands
+
+Routine work:
+  orchestray rolling-restart CLUSTER  restart or upgrade every server, with one short write pause
+  orchestray -c rebuild -i NEW -a CLUSTER   add a server
+  orchestray -c retire -i SERVER      remove a server for good
 
 Migrate from orchestrator:
   orchestray import --from FILE       import its downtimes, tags and promotion rules
@@ -63,6 +68,7 @@ SUBCOMMANDS = {
     "reload": "api.cli.cluster",
     "replay": "api.cli.explain",
     "restore": "api.cli.backup",
+    "rolling-restart": "api.cli.rolling_restart.main",
     "sandbox": "api.cli.sandbox",
     "serve": "api.cli.serve",
     "show": "api.cli.show",

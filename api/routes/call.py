@@ -37,6 +37,8 @@ from services.views.recoveries import RecoveryLineBuilder
 
 __all__ = ["Api", "BadRequestError", "Call", "ToCall", "TooManyChangesError", "UnauthorizedError"]
 
+_WHOLE_UID = re.compile(r"[0-9]+:[0-9a-f]{64}")
+
 _NUMBER = re.compile(r"[0-9]{1,18}")
 _INSTANCES_PER_TURN = 25
 
@@ -206,6 +208,15 @@ class Call:
         if cluster is None:
             raise BadRequestError(f"Unable to determine cluster name by hint: {hint}")
         return cluster
+
+    async def whole_uid(self, text: str) -> str:
+        """Complete an abbreviated UID. Raises BadRequestError if several match."""
+        if _WHOLE_UID.fullmatch(text):
+            return text
+        matches = await self.node.store.recoveries.uids_beginning(text, limit=2)
+        if len(matches) > 1 and text not in matches:
+            raise BadRequestError(f"Several UIDs begin with {text}: give more of it")
+        return matches[0] if len(matches) == 1 else text
 
     def cluster_of(self, host: str, port: str) -> Cluster:
         """Return the cluster that contains the instance at ``:host/:port``."""

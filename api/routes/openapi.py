@@ -74,7 +74,10 @@ _ERROR = {
         "Code": {"const": "ERROR"},
         "Message": {"type": "string"},
         "Details": {},
-        "ErrorCode": {"type": "string", "description": "Only in some errors: plan-changed or still-running."},
+        "ErrorCode": {
+            "type": "string",
+            "description": "Only in some errors: plan-changed, still-running or unconfirmed.",
+        },
     },
     "required": ["Code", "Message", "Details"],
     "additionalProperties": False,

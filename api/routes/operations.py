@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any, Union
 
 from starlette.responses import Response
@@ -21,16 +22,23 @@ from api.wire.operations import Plan, plan_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
+from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.request_errors import LoginRefusedError
 from services.model.topology.equivalent_places import equivalent_coordinates
 from services.model.topology.tree import Cluster
+from services.mysql.privileges import PASSWORD_PLACEHOLDER, new_server_statements
+from services.node.routine_work import family_of, retire
 from services.planning.operations.control import CONTROLS
 from services.planning.operations.kinds import TAKEOVERS, kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
+from services.planning.operations.retirement import RETIRE
+from services.planning.operations.routine_checks import why_unsupported
 from services.planning.operations.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
 from services.planning.step_kinds import MOVING
+from services.policies.polling import login
 from services.views.overview import build_short_names
 from services.views.plans import describe_for_dialog
 
@@ -67,7 +75,8 @@ def _aliases(name: str) -> tuple[str, ...]:
 async def _run_operation(call: Call, request: OperationRequest, reply: _Reply) -> Response:
     dry_run = call.flag("dry-run")
     request = replace(request, plan="" if dry_run else call.query("plan"))
-    result = await call.node.operate(request, dry_run=dry_run)
+    operate = partial(retire, call.node) if request.name == RETIRE else call.node.operate
+    result = await operate(request, dry_run=dry_run)
     if not dry_run:
         return reply(call, request, result)
     plan = result.plan
@@ -229,6 +238,7 @@ def _rebuild_reply(call: Call, request: OperationRequest, result: OperationResul
     reply=Enveloped(Union[str, Plan]),  # noqa: UP007
     query={
         **_DRY_RUN,
+        "cluster": Parameter("the alias, name or a member of the cluster that a new server is added to"),
         "confirm": Parameter("true: delete all data on the server"),
         "accept-loss": Parameter("true: proceed even if the copy may be incomplete or may fail to start"),
     },
@@ -237,17 +247,56 @@ async def rebuild(call: ToCall) -> Response:
     """Start rebuilding a server as a replica from a donor's data, and return the operation's UID."""
     key, host = call.key(call.param("host"), call.param("port")), call.param("donor_host")
     donor = call.key(host, call.param("donor_port")) if host else NO_KEY
-    if host and key not in call.topology.instances and (server := await call.node.discover(key)) is not None:
-        key = server.key
+    cluster = _cluster_to_join(call, donor)
+    known = call.topology.instances.get(key)
+    is_unread = known is None or known.last_check_outcome is CheckOutcome.DENIED
+    if is_unread and (host or cluster is not None):
+        try:
+            key = server.key if (server := await call.node.discover(key)) is not None else key
+        except LoginRefusedError as error:
+            if cluster is None or cluster.master_key not in call.topology.instances:
+                raise
+            return _account_reply(call, key, call.topology.instances[cluster.master_key], error)
     request = OperationRequest(
         name=REBUILD,
         key=key,
         other=donor,
         force=call.flag("confirm"),
         argument=ACCEPTS_LOSS if call.flag("accept-loss") else "",
+        cluster_id=cluster.id if cluster is not None and call.query("cluster") else "",
         by=call.owner,
     )
     return await _run_operation(call, request, _rebuild_reply)
+
+
+def _cluster_to_join(call: Call, donor: InstanceKey) -> Cluster | None:
+    if not (hint := call.query("cluster")):
+        return call.topology.cluster_of(donor)
+    cluster = family_of(call.topology, call.cluster(hint).master_key).cluster
+    if reason := why_unsupported("adding a server", call.topology.instances_of(cluster)):
+        raise BadRequestError(reason)
+    return cluster
+
+
+def _account_reply(call: Call, key: InstanceKey, master: Instance, error: LoginRefusedError) -> Response:
+    """Refuse a rebuild with the SQL that creates orchestray's account on the new server."""
+    statements = new_server_statements(master.version, login(call.settings).account_for(key).user)
+    message = (
+        f"{error}. If it is a new server, run these statements there as an administrator, with orchestray's "
+        f"password in place of {PASSWORD_PLACEHOLDER}, and repeat the command"
+    )
+    return call.error(message, {"Statements": statements})
+
+
+def _retire_reply(call: Call, request: OperationRequest, result: OperationResult) -> Response:
+    return call.ok(f"{request.key} is retired{_warning_suffix(result)}", key_to_wire(request.key))
+
+
+@route(changes, f"{RETIRE}/{_ONE}", reply=Enveloped(Union[Key, Plan]), query=_DRY_RUN)  # noqa: UP007
+async def retire_server(call: ToCall, host: str, port: str) -> Response:
+    """Remove a replica or an old master for good: drain it, end its replication, and forget it."""
+    request = OperationRequest(name=RETIRE, key=call.server(host, port).key, by=call.owner)
+    return await _run_operation(call, request, _retire_reply)
 
 
 # takeovers
@@ -292,7 +341,11 @@ _PATH_SUFFIXES = {"force-master-failover": ("",), "force-master-takeover": (_DES
 """Path suffixes for takeovers that forbid or require a designated replica. For the others it is optional."""
 _KILL_PARAM = {END_TRANSACTIONS: Parameter("true: kill the connections that block the takeover")}
 _LOSS_PARAM = {ACCEPT_LOSS: Parameter("true: fail over a dead master even if transactions are lost")}
-_UNLOCKED_PARAM = {"force": Parameter("true: proceed even if the old master cannot be kept from committing")}
+_UNLOCKED_PARAM = {
+    "force": Parameter(
+        "true: proceed even if HAProxy does not list the successor, or the old master cannot be locked"
+    )
+}
 for _name in sorted(TAKEOVERS):
     for _handler, _path in zip(_takeover_handlers(_name), (":hint", _ONE), strict=True):
         _handler.__doc__ = "Promote a replica to replace the current master."

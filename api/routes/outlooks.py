@@ -33,6 +33,8 @@ __all__ = ["reads"]
 
 reads = read_router()
 
+_LAST = "last"
+
 
 @route(reads, "v2/clusters", reply=Bare(list[ClusterOutlook]))
 async def clusters(call: ToCall) -> Response:
@@ -83,11 +85,14 @@ async def record(call: ToCall, hint: str) -> Response:
 
 @route(reads, "v2/recoveries/:uid", reply=Bare(RecoveryExplanation))
 async def recovery(call: ToCall, uid: str) -> Response:
-    """Explain a recovery: its decisions, the evidence for them, and the result of each step."""
+    """Explain a recovery, or the `last` one: its decisions, their evidence, and the result of each step."""
     store = call.node.store
-    matches = await store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now())
+    which = RecoveryFilter() if uid == _LAST else RecoveryFilter(uid=await call.whole_uid(uid))
+    matches = await store.recoveries.page(which, now=utc_now())
     if not matches:
-        raise BadRequestError(f"No recovery has the UID {uid}: see audit-recovery")
+        unknown = f"No recovery has the UID {uid}: see audit-recovery"
+        raise BadRequestError("No recovery is on record" if uid == _LAST else unknown)
+    uid = matches[0].uid
     try:
         journal = await store.journal.entries(uid)
         explained = read_explanation(journal)

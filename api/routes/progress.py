@@ -30,7 +30,7 @@ async def operations(call: ToCall) -> Response:
 @route(reads, "operations/:uid", reply=Bare(Operation))
 async def operation(call: ToCall, uid: str) -> Response:
     """Return one operation and its progress."""
-    records = await call.node.store.operations.page(uid=uid, now=utc_now())
+    records = await call.node.store.operations.page(uid=await call.whole_uid(uid), now=utc_now())
     if not records:
         raise BadRequestError(f"No operation has the uid {uid}")
     return json_reply(operation_to_wire(progress_of(records[0])))
@@ -39,5 +39,6 @@ async def operation(call: ToCall, uid: str) -> Response:
 @route(changes, "cancel-operation/:uid", reply=Enveloped(str))
 async def cancel_operation(call: ToCall, uid: str) -> Response:
     """Cancel an operation before its next step and roll it back, unless a takeover has already switched."""
+    uid = await call.whole_uid(uid)
     await call.node.cancel_operation(uid, caller=call.owner)
     return call.ok("The operation will stop before its next step and roll back its changes", uid)

@@ -8,6 +8,7 @@ from typing_extensions import TypedDict
 
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
+from services.host.times import seconds_until
 from services.operations.progress import OperationProgress, StepProgress
 from services.planning.plan import Plan as OperationPlan
 from services.planning.plan import Step
@@ -54,6 +55,7 @@ class OperationStep(TypedDict):
     Number: int
     Stage: int
     """Steps in the same stage run in parallel."""
+    Kind: str
     InstanceKey: Key
     State: Literal["waiting", "running", "done", "failed"]
     Message: str
@@ -71,6 +73,8 @@ class Operation(TypedDict):
     ClusterAlias: str
     RequestedBy: str
     StartTimestamp: str
+    AgeSeconds: int
+    """The time since its start, by the node's clock."""
     EndTimestamp: str
     """Empty while the operation is running."""
     State: Literal["running", "done", "failed"]
@@ -123,6 +127,7 @@ def operation_to_wire(progress: OperationProgress) -> Operation:
         "ClusterAlias": entry.cluster_alias,
         "RequestedBy": progress.requested_by,
         "StartTimestamp": recovery.recovery_start_timestamp,
+        "AgeSeconds": max(0, int(-seconds_until(recovery.recovery_start_timestamp))),
         "EndTimestamp": recovery.recovery_end_timestamp,
         "State": "running" if recovery.is_running else ended,
         "Errors": list(recovery.all_errors),
@@ -136,6 +141,7 @@ def _progress_to_wire(progress: StepProgress) -> OperationStep:
     return {
         "Number": step.number,
         "Stage": step.stage,
+        "Kind": step.kind.value,
         "InstanceKey": key_to_wire(step.instance),
         "State": progress.state.value,
         "Message": progress.message,

@@ -112,6 +112,10 @@ _ROWS = (
         "Run the statement that the finding names.",
     ),
     (
+        _Code.UNROUTED_MASTER, _STOPPED, "HAProxy's writer checks name other servers, but not the master.",
+        "Add it to the writer listener, and reload HAProxy.",
+    ),
+    (
         _Code.GROUP_QUORUM_LOST, _STOPPED, "A replication group or Galera cluster has no majority.",
         "Start the other members, or force a quorum by hand.",
     ),
@@ -200,6 +204,10 @@ _ROWS = (
     (_Code.ERRANT_GTID, _SERVER, "A replica has transactions that its master lacks.", _REBUILD),
     (_Code.REPLICA_DIFFERS, _SERVER, "A server has skipped a transaction, so its data may differ.", _REBUILD),
     (
+        _Code.RETIRED_REPLICA, _SERVER, "A retired server replicates again, and may acknowledge commits.",
+        "`orchestray -c retire -i {server}`",
+    ),
+    (
         _Code.REPLICA_LAGGING, _SERVER,
         "A replica lags by more than `ReasonableReplicationLagSeconds`, beyond any configured delay.",
         "Look for a long transaction, a lock or a slow disk on it.",
@@ -277,6 +285,11 @@ _ROWS = (
         _Code.FAILOVER_BLOCKS_WRITES, _FAILOVER,
         "If the master died, its successor's commits would wait for a semi-sync replica.",
         "Repair or add a replica, or set `OnLastReplicaLost` to `continue`.",
+    ),
+    (
+        _Code.UNROUTED_SUCCESSOR, _FAILOVER,
+        "HAProxy's writer checks name other servers, but not a replica that could be promoted.",
+        "Add it to the writer listener, and reload HAProxy.",
     ),
     (
         _Code.FAILOVER_HELD_BACK, _FAILOVER, "If the master died, no automatic failover would start.",

@@ -98,6 +98,9 @@ class AnalysisCode(str, Enum):
     REPLICA_DIFFERS = "SkippedTransactionStructureWarning"
     NO_SUCCESSOR = "NoSuccessorStructureWarning"
     FAILOVER_BLOCKS_WRITES = "FailoverWouldBlockWritesStructureWarning"
+    UNROUTED_MASTER = "MasterNotRoutedStructureWarning"
+    UNROUTED_SUCCESSOR = "SuccessorNotRoutedStructureWarning"
+    RETIRED_REPLICA = "RetiredReplicaStructureWarning"
     FAILOVER_HELD_BACK = "FailoverHeldBackStructureWarning"
 
     def __str__(self) -> str:

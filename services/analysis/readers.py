@@ -6,7 +6,7 @@ only if the problem lasts. It returns when it has caught up.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import NamedTuple
@@ -16,7 +16,7 @@ from services.model.keys import InstanceKey
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.snapshot import Topology
 
-__all__ = ["ReadState", "ReadVerdict", "ReadVerdicts", "ReaderTracker"]
+__all__ = ["RETIRED_READER", "ReadState", "ReadVerdict", "ReadVerdicts", "ReaderTracker"]
 
 _GRACE_SECONDS = 4.0
 
@@ -36,6 +36,8 @@ class ReadVerdict(NamedTuple):
     why: str = ""
 
 
+RETIRED_READER = ReadVerdict("", ReadState.BARRED, "retired")
+"""The verdict on a retired server that has been forgotten."""
 ReadVerdicts = Mapping[InstanceKey, ReadVerdict]
 """A server that cannot be judged yet has no entry."""
 
@@ -57,7 +59,9 @@ class ReaderTracker:
     def __init__(self) -> None:
         self._memory: dict[InstanceKey, _Memory] = {}
 
-    def update(self, topology: Topology, lag_seconds: int) -> ReadVerdicts:
+    def update(
+        self, topology: Topology, lag_seconds: int, retired: Iterable[InstanceKey] = ()
+    ) -> ReadVerdicts:
         masters = {
             cluster.id: topology.instances.get(cluster.master_key)
             for cluster in topology.clusters
@@ -74,7 +78,7 @@ class ReaderTracker:
             # All of them, because the whole load on one replica would make it lag even more.
             if verdict.state is ReadState.LAGGING and verdict.cluster_id not in served:
                 verdicts[key] = ReadVerdict(verdict.cluster_id, ReadState.SERVING)
-        return verdicts
+        return {key: RETIRED_READER for key in retired if key not in topology.instances} | verdicts
 
 
 def _with_upstream(server: Instance, topology: Topology, masters: Mapping[str, Instance | None]) -> Instance:

@@ -15,6 +15,7 @@ from services.model.topology.tree import Topology
 from services.planning.failover.rehearsal import rehearse
 from services.planning.operations.kinds import OPERATION_KINDS, plan_operation
 from services.planning.operations.request import OperationPolicy, OperationRequest
+from services.planning.operations.retirement import RETIRE
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild
 from services.planning.rejoin.rejoin import REJOIN
@@ -76,7 +77,7 @@ class RemedyChecker:
             if isinstance(plan, Refusal):
                 return "; ".join(filter(None, (plan.reason, plan.way)))
         else:
-            needs_master = name == REJOIN or (key in deposed and name.startswith("gtid-errant"))
+            needs_master = name in (REJOIN, RETIRE) or (key in deposed and name.startswith("gtid-errant"))
             request = OperationRequest(
                 name=name, key=key, other=master if needs_master else other, force=is_forced
             )

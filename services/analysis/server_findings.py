@@ -21,7 +21,7 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY
 from services.model.plurals import pluralize
 from services.model.rejoin_state import errant_or_extra_gtids, rebuild_advice
-from services.model.tags import SKIPPED_TRANSACTION
+from services.model.tags import RETIRED, SKIPPED_TRANSACTION
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import Topology
 
@@ -83,6 +83,11 @@ def replication_findings(server: Instance, topology: Topology, policy: AnalysisP
         yield Finding(
             _Code.REPLICA_LAGGING, key, f"{key} is {lag} s behind{beyond}", fix, "", f"{lag} s behind"
         )
+    if server.is_retired and server.is_replica:
+        reason = f"{key} was retired, but replicates again and may acknowledge commits"
+        untag = f"`orchestray -c untag -i {key} --tag {RETIRED}`"
+        fix = f"run `orchestray -c retire -i {key}`; or, to keep it, run {untag}"
+        yield Finding(_Code.RETIRED_REPLICA, key, reason, fix, label="retired, but replicates")
     if text := writable_replica_warning(server, topology):
         yield from_message(_Code.WRITABLE_REPLICA, key, text, label="writable replica")
 

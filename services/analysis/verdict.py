@@ -19,6 +19,7 @@ from services.analysis.outlook_findings import NO_PROSPECT, Prospect, held_back_
 from services.analysis.planned_work import NO_WORK, PlannedWork
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis
+from services.analysis.routing_findings import routing_findings
 from services.analysis.server_findings import (
     data_findings,
     failed_check,
@@ -86,6 +87,7 @@ def judge(
     ]
     if master is not None and master.last_check_outcome is not CheckOutcome.UNKNOWN:
         found[:0] = detached_findings(family, master, topology, policy)
+        found += routing_findings(master, servers)
         if master.is_last_check_valid or not _has_failure_code(entries.get(master.key)):
             found += writer_findings(family, master, servers, topology)
         if master.is_last_check_valid and not is_offline(master):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.changes.reasons import NoRecoveryReason
 
-__all__ = ["ChangeRefusedError", "ClusterLockedError", "TryAgainError"]
+__all__ = ["ChangeInterruptedError", "ChangeRefusedError", "ClusterLockedError", "TryAgainError"]
 
 
 class ChangeRefusedError(Exception):
@@ -28,3 +28,7 @@ class ClusterLockedError(ChangeRefusedError):
 
 class TryAgainError(ChangeRefusedError):
     """Raised when another failover ended without a promotion. Poll the cluster and retry the request."""
+
+
+class ChangeInterruptedError(ChangeRefusedError):
+    """Raised when a change has begun, and this leader or the next will complete it or roll it back."""

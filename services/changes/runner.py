@@ -30,7 +30,7 @@ from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
 from services.changes.commit_locks import CommitLocks
 from services.changes.environments import Environments
-from services.changes.errors import ChangeRefusedError
+from services.changes.errors import ChangeInterruptedError, ChangeRefusedError
 from services.changes.hooks import RecoveryHooks
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
 from services.changes.journal.plans import read_plans
@@ -76,7 +76,7 @@ class ActiveChange:
         except _INTERRUPTIONS as error:
             if self.change is not None and not self.has_changed:
                 raise ChangeRefusedError(f"it stopped before it changed a server: {error}") from None
-            raise ChangeRefusedError(
+            raise ChangeInterruptedError(
                 f"it was interrupted and will be completed or rolled back: {error}"
             ) from None
 

@@ -10,8 +10,10 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.reasons import observe_only_reason
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
-from services.model.durability_policy import is_pending_writable, is_unprotected
+from services.model.durability_policy import is_excluded_from_automation, is_pending_writable, is_unprotected
 from services.model.keys import InstanceKey
+from services.mysql.active_clients import has_waiting_client
+from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
@@ -19,6 +21,7 @@ from services.planning.plan import Plan
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
 from services.policies.analysis import durability_policy
+from services.policies.polling import login
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
 
@@ -89,6 +92,21 @@ class DurabilityKeeper:
         plans = due_plans(master, view.with_strays, policy, is_needed=is_needed, repairs_read_only=repairs)
         return next((plan for plan in plans if self._attempts.is_due(plan.id)), None)
 
+    async def _would_confirm_client_commit(self, view: ClusterView, plan: Plan) -> bool:
+        """Return whether a paused replica's repair must wait, because an operator may be writing there."""
+        replica = view.instance(plan.steps[0].instance) if plan.name == Transition.UNBLOCK_APPLIER else None
+        if replica is None or replica.key == plan.subject:
+            return False
+        is_paused = not self._coordinator.may_heal(view.cluster.id) or any(
+            is_excluded_from_automation(server)
+            for server in view.instances
+            if server.key in (replica.key, plan.subject)
+        )
+        try:
+            return is_paused and await has_waiting_client(replica.key, login(self._runner.settings_of(view)))
+        except MySQLError:
+            return True
+
     async def _converge(self, view: ClusterView, mandate: Mandate, *, is_needed: bool = False) -> None:
         cluster, store = view.cluster, self._runner.store
 
@@ -108,6 +126,9 @@ class DurabilityKeeper:
             plan = self._next_plan(view, is_needed=is_needed)
             if plan is None:
                 return
+            if await self._would_confirm_client_commit(view, plan):
+                self._attempts.postpone(plan.id, _MAX_BACKOFF_SECONDS)
+                continue
             request = OperationRequest(
                 name=plan.name,
                 key=plan.subject,

@@ -7,7 +7,7 @@ from contextlib import suppress
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.registrations import InstanceTag
-from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, SKIPPED_TRANSACTION, TagTerm
+from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, RETIRED, SKIPPED_TRANSACTION, TagTerm
 from services.mysql.catalog import read_emptied_tables
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
@@ -41,7 +41,8 @@ async def clear_copying_tag(store: Store, key: InstanceKey) -> None:
 
 async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone: bool) -> str:
     """Remove the tag if the copy is complete. Otherwise return a message for the operator."""
-    await store.tags.remove(TagTerm(SKIPPED_TRANSACTION), key=key)
+    for name in (SKIPPED_TRANSACTION, RETIRED):
+        await store.tags.remove(TagTerm(name), key=key)
     value = next((tag.value for tag in await store.tags.tags(key) if tag.name == INCOMPLETE_COPY), _COPYING)
     emptied: tuple[str, ...] | None = None if is_clone else ()
     if is_clone:

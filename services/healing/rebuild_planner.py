@@ -98,7 +98,7 @@ class RebuildPlanner:
     async def poll(self) -> None:
         masters = {cluster.id: cluster.master_key for cluster in await self._runner.store.clusters.load()}
         if self.cluster_id not in masters:
-            raise ChangeRefusedError(f"the cluster of {self.target} is unknown: specify a donor with -d")
+            raise ChangeRefusedError(f"the cluster of {self.target} is unknown: name it with -a")
         view = await self._runner.observer.fresh_view_of(masters[self.cluster_id], (self.target,))
         # A former member that is writable or replicates from another source may be in use elsewhere.
         servers = (

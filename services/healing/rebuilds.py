@@ -159,7 +159,7 @@ class Rebuilds:
         former = loss.cluster_id if loss is not None else ""
         if last is not None and target is not None and target.downtime_reason == REBUILDING:
             former = cluster_id_of_lock_key(last.analysis_entry.cluster_id)
-        cluster_id = (
+        cluster_id = request.cluster_id or (
             former or view.cluster.id
             if request.other == NO_KEY
             else (await view_of(request.other)).cluster.id

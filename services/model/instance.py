@@ -176,6 +176,8 @@ class Instance(Value, frozen=True, kw_only=True):
     semi_sync_master_no_tx: int = 0  # commits that no replica acknowledged, since start
     semi_sync_replica_enabled: bool = False
     semi_sync_replica_status: bool = False
+    has_booted_as_source: bool = False
+    """Whether the source side has been enabled ever since a restart that this node saw."""
     semi_sync_unbroken: bool = False
     """Whether semi-sync is lossless, and replicas have received everything committed while it was not."""
     semi_sync_lapse_end: Position = NO_POSITION
@@ -266,6 +268,8 @@ class Instance(Value, frozen=True, kw_only=True):
     holds_backend: bool = False  # the server hosts this node's store
     has_incomplete_copy: bool = False  # tagged INCOMPLETE_COPY
     has_skipped_transaction: bool = False  # tagged SKIPPED_TRANSACTION
+    is_retired: bool = False  # tagged RETIRED
+    is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD

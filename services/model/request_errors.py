@@ -6,6 +6,7 @@ from services.model.keys import InstanceKey
 
 __all__ = [
     "MAX_HEAD_BYTES",
+    "LoginRefusedError",
     "NodeError",
     "NotLeaderError",
     "OperationRunningError",
@@ -52,6 +53,10 @@ class UnknownClusterError(NodeError):
 
 class RefusedError(NodeError):
     """Raised when a rule forbids the request, or when it was attempted and failed. The message says which."""
+
+
+class LoginRefusedError(RefusedError):
+    """Raised when a server that was to be checked refuses orchestray's account."""
 
 
 class RequestUnconfirmedError(NodeError):

@@ -21,6 +21,7 @@ from services.model.records.registrations import InstanceTag
 __all__ = [
     "INCOMPLETE_COPY",
     "NEEDS_ACCEPT_LOSS",
+    "RETIRED",
     "SKIPPED_TRANSACTION",
     "InvalidTagError",
     "TagTerm",
@@ -35,6 +36,8 @@ NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
 """The tag of a server whose rebuild was last refused because CLONE would leave tables empty."""
 SKIPPED_TRANSACTION = "differs-from-master"
 """The tag of a replica that has skipped a transaction. It is no donor, and the last to be promoted."""
+RETIRED = "retired"
+"""The tag of a server that was removed for good. It is rediscovered only if it replicates again."""
 _NEGATION_PREFIXES = ("~", "!")
 
 

@@ -47,6 +47,9 @@ class CurrentRegistrations:
     """Servers on which CLONE would leave tables empty."""
     differing: frozenset[InstanceKey] = frozenset()
     """Servers that have skipped a transaction."""
+    retired: frozenset[InstanceKey] = frozenset()
+    unrouted: frozenset[InstanceKey] = frozenset()
+    """Servers that HAProxy's writer checks do not name. Only the leader knows them."""
     backends: frozenset[InstanceKey] = frozenset()
     """The server that hosts the store, if it is monitored."""
 
@@ -70,7 +73,8 @@ class CurrentRegistrations:
         incomplete, unclonable = set(map(resolve, self.incomplete)), set(map(resolve, self.unclonable))
         keys = {*incomplete, *unclonable, *records, *rules, *downtimes, *maintenances, *inventory.registered}
         differing = set(map(resolve, self.differing))
-        keys |= self.backends | differing
+        inventory.retired = retired = frozenset(map(resolve, self.retired))
+        keys |= self.backends | differing | retired | self.unrouted
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -83,6 +87,8 @@ class CurrentRegistrations:
                 "holds_backend": key in self.backends,
                 "has_incomplete_copy": key in incomplete,
                 "has_skipped_transaction": key in differing,
+                "is_retired": key in retired,
+                "is_unrouted": key in self.unrouted,
                 "needs_accept_loss": key in unclonable,
                 "unresolved_hostname": names.get(key.hostname, ""),
                 "durability": records.get(key, NO_RECORD),

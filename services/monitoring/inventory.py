@@ -59,6 +59,9 @@ class Inventory(NamedInstances):
         self._listed = ListedReplicas(self._known, self._names)
         self._identities: dict[str, ClusterIdentity] = {}
         self._deposed: frozenset[InstanceKey] = frozenset()
+        self.retired: frozenset[InstanceKey] = frozenset()
+        self._on_probation: set[InstanceKey] = set()
+        """The retired servers that were added unasked. They stay only if their first poll finds a source."""
         self.pace = PollPace()
         self.evidence = FailureEvidence(self._instances)
         self.semi_sync = SemiSyncTracker(self._known, self._absent_seconds)
@@ -151,13 +154,14 @@ class Inventory(NamedInstances):
 
     # updates
 
-    def add(self, key: InstanceKey, now: float, *, explicit: bool = False) -> bool:
+    def add(self, key: InstanceKey, now: float, *, explicit: bool = False, is_seed: bool = False) -> bool:
         """Start monitoring a server. Return False if it is already known, filtered out or recently forgotten.
 
-        Set ``explicit`` for a seed or a user request, to add the server even if it was recently forgotten.
+        A user's request (``explicit``) or a seed is added even if it was recently forgotten. Only the request
+        brings back a retired server that does not replicate.
         """
         if not self._names.is_resolved(key):
-            self._awaiting_lookup[key] = explicit or self._awaiting_lookup.get(key, False)
+            self._awaiting_lookup[key] = explicit or is_seed or self._awaiting_lookup.get(key, False)
             return False
         given, key = key, self._names.resolve(key)
         key = shared_key(key.hostname, key.port)
@@ -165,9 +169,11 @@ class Inventory(NamedInstances):
             return False
         if self.policy.ignores_host(key) or self.policy.ignores_host(given):
             return False
-        if not explicit and self._forgotten.get(key, 0.0) > now:
+        if not (explicit or is_seed) and self._forgotten.get(key, 0.0) > now:
             return False
         self._forgotten.pop(key, None)
+        if key in self.retired and not explicit:
+            self._on_probation.add(key)
         self.polls.add(key, now)
         self._set(Instance(key=key))
         return True
@@ -191,6 +197,7 @@ class Inventory(NamedInstances):
             self._remove(key)
             self._forgotten[key] = until
             self._stated_at.pop(key, None)
+            self._on_probation.discard(key)
         self.cluster_records.forget(frozenset(keys))
 
     def host_resolved(self, host: str, name: str | None, now: float) -> frozenset[InstanceKey]:
@@ -208,7 +215,7 @@ class Inventory(NamedInstances):
             if own != key and key not in self._deposed and not self.policy.ignores_host(own):
                 self._rename(key, own, now)  # the server was added while its name did not resolve
                 self._renames.append((key, own))
-        new = [key for key, explicit in waiting.items() if self.add(key, now, explicit=explicit)]
+        new = [key for key, is_seed in waiting.items() if self.add(key, now, is_seed=is_seed)]
         return frozenset(map(self._names.resolve, new))
 
     def set_identities(self, identities: Iterable[ClusterIdentity]) -> None:
@@ -355,6 +362,10 @@ class Inventory(NamedInstances):
             known = self._instances.get(seen.key)
             if known is None or self._is_superseded(seen, now):
                 continue
+            if self._is_still_retired(seen):
+                dropped.add(seen.key)
+                self.forget([seen.key], now)
+                continue
             if seen.own_key is not None and seen.key not in self._deposed:
                 seen = self._apply_own_name(seen, seen.own_key, now)
                 known = self._instances[seen.key]
@@ -396,6 +407,12 @@ class Inventory(NamedInstances):
             messages=tuple(messages),
         )
         return self.semi_sync.settle(changes, now)
+
+    def _is_still_retired(self, seen: Observation) -> bool:
+        if seen.key not in self._on_probation:
+            return False
+        self._on_probation.remove(seen.key)
+        return seen.instance is None or not seen.instance.is_replica
 
     def _may_need_recovery(self, server: Instance, *, has_failed: bool) -> bool:
         if not server.last_check_outcome.has_replied:

@@ -80,6 +80,8 @@ def _is_registered(instance: Instance) -> bool:
         or instance.holds_backend
         or instance.has_incomplete_copy
         or instance.has_skipped_transaction
+        or instance.is_retired
+        or instance.is_unrouted
         or instance.needs_accept_loss
         or instance.unresolved_hostname
         or instance.durability.protection is not Protection.UNRECORDED

@@ -13,7 +13,7 @@ from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, ReportEvent
-from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, SKIPPED_TRANSACTION
+from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, RETIRED, SKIPPED_TRANSACTION
 from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
 from services.monitoring.cluster_record_sync import ClusterRecordSync
@@ -29,6 +29,9 @@ from services.store.store import Store
 __all__ = ["StoreSync"]
 
 _log = structlog.get_logger(__name__)
+_EFFECTIVE_TAGS = INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, SKIPPED_TRANSACTION, RETIRED
+_UNROUTED_SECONDS = 10.0
+"""How long the gateway's report of unrouted servers holds. It is repeated while there are any."""
 _WRITE_LAG_TOLERANCE = 20
 """The tolerated difference between the write counters of two backend servers, due to replication lag."""
 
@@ -61,6 +64,7 @@ class StoreSync:
         """A warning if the store's tables are in an unsafe location."""
         self._synchronised_from = 0.0
         self._registrations = CurrentRegistrations()
+        self._unrouted: tuple[float, frozenset[InstanceKey]] = 0.0, frozenset()
         self._in_store: frozenset[InstanceKey] = frozenset()
         self._seeds: frozenset[InstanceKey] = frozenset()  # seeds that are not in the store yet
         self._writes = 0  # the store's write counter at the last read
@@ -109,7 +113,8 @@ class StoreSync:
         With raft this does nothing: the leader collects them from the members (`unreplicated_servers`).
         """
         if not self._in_raft:
-            self._seeds |= frozenset(keys)
+            resolve, retired = self._inventory.names.resolve, self._inventory.retired
+            self._seeds |= {key for key in keys if resolve(key) not in retired}
 
     @property
     def unreplicated_servers(self) -> frozenset[InstanceKey]:
@@ -190,14 +195,13 @@ class StoreSync:
         await self._store_seeds()
         store = self._store
         self._detect_replaced_store(await store.database.writes())
-        clusters, registrations, durability, incomplete, unclonable, differing = await asyncio.gather(
+        clusters, registrations, durability, tagged = await asyncio.gather(
             self.clusters.read(),
             CurrentRegistrations.read(store.registrations, utc_now()),
             store.durability.load(),
-            store.tags.keys_with(INCOMPLETE_COPY),
-            store.tags.keys_with(NEEDS_ACCEPT_LOSS),
-            store.tags.keys_with(SKIPPED_TRANSACTION),
+            asyncio.gather(*map(store.tags.keys_with, _EFFECTIVE_TAGS)),
         )
+        incomplete, unclonable, differing, retired = tagged
         watched = () if self._in_raft else self._inventory.instances.values()
         registrations = replace(
             registrations,
@@ -205,6 +209,7 @@ class StoreSync:
             incomplete=incomplete,
             unclonable=unclonable,
             differing=differing,
+            retired=retired,
             backends=store.database.watched_among(watched),
         )
         if self.acts:
@@ -246,7 +251,14 @@ class StoreSync:
         self._writes = writes
 
     def apply_registrations(self, now: str) -> None:
-        self._registrations.apply(self._inventory, now)
+        until, unrouted = self._unrouted
+        is_current = self.acts and time.monotonic() < until
+        replace(self._registrations, unrouted=unrouted if is_current else frozenset()).apply(
+            self._inventory, now
+        )
+
+    def set_unrouted(self, keys: frozenset[InstanceKey]) -> None:
+        self._unrouted = time.monotonic() + _UNROUTED_SECONDS, keys
 
     # writing
 

@@ -14,12 +14,14 @@ from typing import Any, Final
 
 from services.model.abilities import Ability, Feature
 from services.model.versions import Version
+from services.mysql.literals import quoted_text
 
 __all__ = [
     "MARIADB_PRIVILEGES",
     "MYSQL_57_PRIVILEGES",
     "MYSQL_PRIVILEGES",
     "MYSQL_READS",
+    "PASSWORD_PLACEHOLDER",
     "SHOW_GRANTS",
     "MissingPrivileges",
     "Privilege",
@@ -27,11 +29,13 @@ __all__ = [
     "is_granted",
     "missing_feature_privileges",
     "missing_privileges",
+    "new_server_statements",
     "required_privilege",
     "sees_all_tables",
 ]
 
 SHOW_GRANTS = "SHOW GRANTS"
+PASSWORD_PLACEHOLDER = "<PASSWORD>"  # noqa: S105
 
 
 _ALWAYS: Final = (1000,)
@@ -213,6 +217,27 @@ def missing_feature_privileges(
     # A partial revoke hides tables despite SHOW VIEW, so granting it would not help.
     lacks_view = granted.isdisjoint({*_SEE_TABLES, _ALL})
     return ((Feature.REBUILD, "SHOW VIEW"), *missing) if lacks_view else missing
+
+
+def new_server_statements(version_text: str, user: str) -> list[str]:
+    """Return the SQL that lets orchestray rebuild an empty, read-only server. It bypasses the binary log.
+
+    The copy replaces the account with the cluster's own.
+    """
+    is_mariadb, account = "mariadb" in version_text.lower(), f"{quoted_text(user)}@'%'"
+    needed = [privilege.name for privilege in _recovery_grants(version_text)] or ["ALL PRIVILEGES"]
+    optional = missing_feature_privileges(version_text, [{"": f"GRANT USAGE ON *.* TO {account}"}])
+    needed += (name for feature, name in optional if feature in (Feature.REBUILD, Feature.CLONE))
+    reads = () if is_mariadb else (MYSQL_READS, "mysql.slave_master_info")
+    statements = [
+        f"CREATE USER IF NOT EXISTS {account} ACCOUNT LOCK",
+        f"ALTER USER {account} IDENTIFIED BY '{PASSWORD_PLACEHOLDER}' ACCOUNT UNLOCK",
+        f"GRANT {', '.join(needed)} ON *.* TO {account}",
+        *(f"GRANT SELECT ON {tables} TO {account}" for tables in reads),
+    ]
+    if not is_mariadb:
+        statements = ["SET GLOBAL super_read_only = OFF", *statements, "SET GLOBAL super_read_only = ON"]
+    return ["SET SESSION sql_log_bin = 0", *statements]
 
 
 def required_privilege(refusal: str) -> str:

@@ -5,10 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import time
+from collections.abc import Awaitable, Callable
 
 from services.host.timeouts import wait_for
 from services.host.times import utc_now
 from services.integrations.proxies.haproxy import AgentRequestError, agent_check_response
+from services.integrations.proxies.writer_checks import WriterChecks
+from services.model.keys import InstanceKey
 from services.node.interface import Node
 
 __all__ = ["HAProxyAgent"]
@@ -26,9 +30,20 @@ class HAProxyAgent:
         self._node = node
         self._connections = 0
         self._warnings: set[str] = set()
+        self._checks = WriterChecks()
+        self._has_unrouted = False
 
     async def start(self, listening: socket.socket) -> asyncio.Server:
         return await asyncio.start_server(self._serve, sock=listening, limit=_REQUEST_BYTES, backlog=512)
+
+    async def report_unrouted(self, report: Callable[[frozenset[InstanceKey]], Awaitable[None]]) -> None:
+        """Report the servers that the writer checks do not name, and once that there are none any more."""
+        if not self._node.status().is_leader:
+            self._checks.clear()
+        unrouted = self._checks.unrouted(self._node.topology, time.monotonic())
+        if unrouted or self._has_unrouted:
+            await report(unrouted)
+        self._has_unrouted = bool(unrouted)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1
@@ -56,6 +71,7 @@ class HAProxyAgent:
                 self._node.topology,
                 self._node.readers,
                 default_port=settings.DefaultInstancePort,
+                on_writer_check=lambda cluster_id, key: self._checks.note(cluster_id, key, time.monotonic()),
             )
         except AgentRequestError as error:
             self._warn_once(str(error))

@@ -90,6 +90,14 @@ class Node(Protocol):
         """
         ...
 
+    async def poll(self, key: InstanceKey, others: tuple[InstanceKey, ...]) -> None:
+        """Have the probes poll a server, its replicas and ``others`` now, and update `topology`."""
+        ...
+
+    async def count_clients(self, key: InstanceKey) -> int:
+        """Return the number of client connections that are using the server."""
+        ...
+
     # Forwarding of changes
 
     async def forwarding_secret(self) -> Secret:

@@ -19,6 +19,7 @@ __all__ = [
     "is_offline",
     "mismatches",
     "why_closed",
+    "why_unrouted",
 ]
 
 
@@ -60,7 +61,12 @@ def is_closed(server: Instance) -> bool:
 
 def is_last_resort(replica: Instance) -> bool:
     """Return whether the replica is promoted only if no other one has all acknowledged writes."""
-    return replica.has_skipped_transaction or is_closed(replica)
+    return replica.has_skipped_transaction or replica.is_retired or replica.is_unrouted or is_closed(replica)
+
+
+def why_unrouted(server: Instance) -> str:
+    fact = "is not named by HAProxy's writer checks, so applications could not write to it"
+    return f"{fact} (add it to the writer listener)" if server.is_unrouted else ""
 
 
 def is_offline(server: Instance) -> bool:

@@ -22,7 +22,7 @@ from services.model.versions import Version
 from services.planning.compatibility import GtidGap, is_older, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, promotion_rule_rank
 from services.planning.failover.candidates import Candidate, StallReason
-from services.planning.fitness import drawbacks, is_last_resort, mismatches, why_closed
+from services.planning.fitness import drawbacks, is_last_resort, mismatches, why_closed, why_unrouted
 from services.planning.plan import RankingEntry
 from services.planning.unlogged_successor import why_logs_needed
 
@@ -77,7 +77,9 @@ class PromotionOption:
             reasons.append(f"has errant transactions {candidate.errant}")
         if instance.has_skipped_transaction:
             reasons.append(f"has skipped a transaction (tag {SKIPPED_TRANSACTION})")
-        reasons += filter(None, (why_closed(instance), *drawbacks(instance, failed)))
+        reasons += filter(None, (why_closed(instance), why_unrouted(instance), *drawbacks(instance, failed)))
+        if instance.is_retired:
+            reasons.append("was retired")
         if _is_out_of_service(instance):
             reasons.append("is downtimed" if instance.is_downtimed else "is under maintenance")
         if instance.promotion_rule != "neutral":

@@ -192,6 +192,12 @@ class RecoveryStore(StorePart):
         statement = paged(RECOVERIES, page).where(*which.conditions())
         return await self._read_rows(statement, lambda row: recovery_of(row, now))
 
+    async def uids_beginning(self, text: str, *, limit: int) -> tuple[str, ...]:
+        """Return the UIDs of recoveries and operations that begin with the text, or whose hash does."""
+        uid = RECOVERIES.c.uid
+        matches = or_(uid.startswith(text, autoescape=True), uid.contains(f":{text}", autoescape=True))
+        return await self._read_rows(select(uid).where(matches).limit(limit), lambda row: str(row.uid))
+
     async def next_promotion(self, after: Recovery) -> Recovery | None:
         """Return the first failover or takeover that replaced the cluster's master after this recovery."""
         statement = select(RECOVERIES).where(

@@ -61,6 +61,7 @@ _DIALOGS: Mapping[str, _DialogTexts] = {
         "Writes continue. {one} is unavailable until the copy is complete.",
         True,
     ),
+    "retire": _DialogTexts("Retire {one}", "Retire"),
     "start-replica": _DialogTexts("Start replication on {one}", "Start", "{queued}"),
     "stop-replica": _DialogTexts(
         "Stop replication on {one}", "Stop", "It will fall behind, but keeps its relay log."

@@ -56,6 +56,7 @@ PARTS = {
         Part(
             "operations", _folders("integration/operations", "integration/repairs", "integration/topologies")
         ),
+        Part("routine", _folders("integration/routine")),
         Part("monitoring", _folders("integration/monitoring", "integration/silent_master")),
         Part("integrations", _folders("integration/integrations", "integration/compatibility")),
         Part("api", _folders("integration/api", "browser")),

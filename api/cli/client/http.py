@@ -24,7 +24,14 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit, urlunsplit
 from api.cli.client.options import ClientError
 from api.cli.client.unix_socket import SCHEME, UnixConnection
 
-__all__ = ["Api", "NoSuchRouteError", "choose_api", "mask_credentials", "parse_endpoint"]
+__all__ = [
+    "Api",
+    "NoSuchRouteError",
+    "UnknownOutcomeError",
+    "choose_api",
+    "mask_credentials",
+    "parse_endpoint",
+]
 
 RETRY_PAUSES_SECONDS = (0.1, 0.2, 0.5, 1.0, 2.0, 2.5, 5.0, 0.0)
 """The pause after each of the eight attempts, about 11.3 s in total. They match orchestrator-client's."""
@@ -42,6 +49,10 @@ _AMBIGUOUS_STATUSES = frozenset({502, 504})
 
 class NoSuchRouteError(Exception):
     """The server has no route for a path."""
+
+
+class UnknownOutcomeError(ClientError):
+    """A request for a change was sent, but no reply arrived."""
 
 
 class _NoReplyError(Exception):
@@ -127,8 +138,8 @@ class Api:
             "check that it is an orchestray node"
         )
 
-    def _unknown_outcome_error(self, path: str, reason: str) -> ClientError:
-        return ClientError(
+    def _unknown_outcome_error(self, path: str, reason: str) -> UnknownOutcomeError:
+        return UnknownOutcomeError(
             f"No reply from {mask_credentials(self.url)} to {path.partition('?')[0]} ({reason}): "
             "the request may have been executed. Check the result before you retry"
         )

@@ -18,11 +18,12 @@ from typing import Any
 from api.cli.client.command import Command
 from api.cli.client.commands import COMMANDS
 from api.cli.client.commands.unsupported import UNSUPPORTED
+from api.cli.client.following import Follower
 from api.cli.client.help import BUILT_IN, command_help, general_help, suggestion
 from api.cli.client.http import Api, NoSuchRouteError, choose_api
-from api.cli.client.options import FLAGS, ClientError, Options, parse
+from api.cli.client.options import ALL_FLAGS, ClientError, Options, parse
 from api.cli.client.paths import UNSENDABLE, may_change, request_path
-from api.cli.client.printers import json_line, plan
+from api.cli.client.printers import details_successor, json_line, plan
 from api.cli.client.profile import environment_with_profile
 from api.cli.closed_pipe import discard_output
 from services.model.escaping import one_line
@@ -87,11 +88,11 @@ def _run_command(name: str, command: Command | None, options: Options) -> int:
 
 def _call_with_alias_fallback(api: Api, command: Command, options: Options, path: str) -> int:
     if "{hint}" not in command.path or UNSENDABLE.isdisjoint(options.alias or options.instance):
-        return _call(api, command, path)
+        return _call(api, command, options, path)
     try:
-        return _call(api, command, path, may_be_missing=True)
+        return _call(api, command, options, path, may_be_missing=True)
     except NoSuchRouteError:
-        return _call(api, command, _path_by_cluster_name(api, command, options))
+        return _call(api, command, options, _path_by_cluster_name(api, command, options))
 
 
 def _refuse_unknown_command(name: str) -> None:
@@ -115,7 +116,7 @@ def refuse_unknown_flags(name: str, command: Command | None, options: Options) -
     """Reject flags that the command lacks: the server would ignore them and do something unintended."""
     known = () if command is None else (*command.flags, *(("dry-run",) if command.plans else ()))
     known += command.needs if command is not None else ()
-    for flag, field in {**FLAGS, "pattern": "pattern"}.items():
+    for flag, field in {**ALL_FLAGS, "pattern": "pattern"}.items():
         if getattr(options, field) and flag not in known:
             raise ClientError(f"{name} does not support --{flag}; nothing was done")
 
@@ -138,14 +139,19 @@ def _path_by_cluster_name(api: Api, command: Command, options: Options) -> str:
     raise ClientError(f"No cluster has the alias {hint}")
 
 
-def _call(api: Api, command: Command, path: str, *, may_be_missing: bool = False) -> int:
+def _call(api: Api, command: Command, options: Options, path: str, *, may_be_missing: bool = False) -> int:
     if command.needs_leader:
         state = api.get("raft-state")
         if _is_error(state):
             return _fail(state)
         if "Leader" not in str(state):
             raise ClientError("Cannot determine raft state")
-    response = api.get(path, changes=command.changes, may_be_missing=may_be_missing)
+    send = partial(api.get, path, changes=command.changes, may_be_missing=may_be_missing)
+    follower, name = Follower(options, _print_error), command.names[0]
+    if command.printer is details_successor and not options.dry_run:
+        response = follower.take_over(send, name, options.alias or options.instance)
+    else:
+        response = send()
     if _is_error(response):
         return _fail(_explain_unauthorized(api, response))
     _print_warning(response)
@@ -153,6 +159,8 @@ def _call(api: Api, command: Command, path: str, *, may_be_missing: bool = False
         lines = list(command.printer(response))
     except (AttributeError, KeyError, TypeError) as error:
         raise ClientError(f"{api.url}/{path} gave an unexpected reply: {error!r} not found in it") from error
+    if options.wait and not options.dry_run:
+        return _print(follower.await_rebuild(response["Details"]))
     return _print(lines)
 
 
@@ -190,7 +198,10 @@ def _fail(response: Any) -> int:
     choices = dict.fromkeys(re.findall(r"`(orchestray [^`]+)`", message))
     for choice in choices if len(choices) > 1 else ():
         _print_error(f"  {choice}")
-    if response.get("Details") is not None:
+    details = response.get("Details")
+    if isinstance(details, dict) and "Statements" in details:
+        _print(f"{statement};" for statement in details["Statements"])
+    elif details is not None:
         _print([json_line(response["Details"])])
     return 1
 

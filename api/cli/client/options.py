@@ -13,7 +13,7 @@ import pwd
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-__all__ = ["FLAGS", "OPTION_HELP", "ClientError", "Options", "parse"]
+__all__ = ["ALL_FLAGS", "FLAGS", "OPTION_HELP", "ClientError", "Options", "parse"]
 
 
 class ClientError(Exception):
@@ -52,6 +52,7 @@ class Options:
     accept_loss: str = ""
     force: str = ""
     confirm: str = ""
+    wait: str = ""
     leftover: tuple[str, ...] = ()
 
 
@@ -95,7 +96,9 @@ FLAGS = {
     "confirm": "confirm",
 }
 """The options that take no value. Each becomes a query parameter, such as ``?dry-run=true``."""
-_FIELD_BY_FLAG = {f"{dashes}{name}": field for name, field in FLAGS.items() for dashes in ("--", "-")}
+ALL_FLAGS = {**FLAGS, "wait": "wait"}
+"""The same, and those that only the client reads."""
+_FIELD_BY_FLAG = {f"{dashes}{name}": field for name, field in ALL_FLAGS.items() for dashes in ("--", "-")}
 
 OPTION_HELP = """\
 Usage: orchestray -c <command> [flags...]
@@ -123,9 +126,11 @@ Usage: orchestray -c <command> [flags...]
   --accept-loss                    fail over or rebuild even if data is lost
   --force                          move or restart a replica even if commits then wait for semi-sync;
                                    promote a standby even if its source is writable or ahead;
-                                   take over even if the old master cannot be kept from committing
+                                   take over even if HAProxy does not list the successor, or the old
+                                   master cannot be kept from committing
   --confirm                        let a rebuild delete all data on the server
-  --uid <uid>                      UID of an operation, as listed by -c operations
+  --wait                           follow a rebuild to its end, and exit with its result
+  --uid <uid>                      UID of an operation or recovery, or the start of it or of its hash
   --pattern <regex>                include only the servers that match
   -b, --auth <user:password>       env ORCHESTRATOR_AUTH_USER, ORCHESTRATOR_AUTH_PASSWORD
   -e, --headers-auth <name:value>  one HTTP header; env ORCHESTRATOR_AUTH_USER_HEADER

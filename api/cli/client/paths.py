@@ -42,6 +42,7 @@ def request_path(command: Command, options: Options) -> str:
         if not any(getattr(options, name) for name in need.split("|")):
             raise ClientError(f"{need.replace('_', '-')} must be provided")
     command = _with_text_in_query(command, options)
+    options = replace(options, uid=options.uid or "last")  # where a UID is optional
     for name in _SEGMENTS:
         if f"{{{name}}}" in command.path.partition("?")[0] and not UNSENDABLE.isdisjoint(
             getattr(options, name)
@@ -59,6 +60,8 @@ def request_path(command: Command, options: Options) -> str:
     for flag, field in FLAGS.items():
         if getattr(options, field):
             path += f"{'&' if '?' in path else '?'}{flag}=true"
+    if options.alias and "cluster" in command.flags:
+        path += f"{'&' if '?' in path else '?'}cluster={_encode(options.alias)}"
     if options.pattern and "pattern" in command.flags:
         path += f"{'&' if '?' in path else '?'}pattern={_encode(options.pattern)}"
     return path

@@ -6,9 +6,10 @@ because an isolated node must not take a working master away from its clients.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import chain
 
-from services.analysis.readers import ReadState, ReadVerdicts
+from services.analysis.readers import RETIRED_READER, ReadState, ReadVerdicts
 from services.model.instance import Instance
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
@@ -24,7 +25,12 @@ class AgentRequestError(Exception):
 
 
 def agent_check_response(
-    request: str, topology: Topology, readers: ReadVerdicts, *, default_port: int
+    request: str,
+    topology: Topology,
+    readers: ReadVerdicts,
+    *,
+    default_port: int,
+    on_writer_check: Callable[[str, InstanceKey], None] = lambda _cluster_id, _server: None,
 ) -> str:
     """Return the response to an agent check. Raise AgentRequestError if the request is invalid."""
     role, name, alias, *_ = *request.strip().split(maxsplit=2), "", "", ""
@@ -35,6 +41,8 @@ def agent_check_response(
     except InvalidInstanceKeyError:
         raise AgentRequestError(f"invalid server address in the request: {_USAGE}") from None
     cluster = topology.cluster_of(key)
+    if cluster is None and readers.get(key) == RETIRED_READER:
+        return "down #retired"  # without a reply, a restarted HAProxy would route reads to it
     if cluster is None:
         raise AgentRequestError(f"unknown server {key}: use the name shown by `orchestray -c all-instances`")
     named = next(
@@ -45,6 +53,7 @@ def agent_check_response(
     server = topology.instances[key]
     if role == "reader":
         return _reader_response(server, named, readers)
+    on_writer_check(named.id, key)
     # A detached replica is also a master, but it must not receive this cluster's clients.
     if why := _why_not_writer(server, cluster) if named is cluster else "not in the cluster":
         return f"down #{why}"

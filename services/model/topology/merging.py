@@ -13,6 +13,7 @@ from services.model.instance_fields import FIELD_NAMES, with_fields
 from services.model.keys import NO_KEY
 from services.model.poll_reports import DeltaReport
 from services.model.records.departure import NO_POSITION
+from services.model.server_runs import is_same_run
 
 __all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
 
@@ -32,6 +33,8 @@ _REGISTERED = (
     "holds_backend",
     "has_incomplete_copy",
     "has_skipped_transaction",
+    "is_retired",
+    "is_unrouted",
     "needs_accept_loss",
     "unresolved_hostname",
     "durability",
@@ -101,6 +104,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             },
         )
     fresh = seen.instance
+    has_restarted = bool(known.started_at) and not is_same_run(known.started_at, fresh.started_at)
     has_lapsed = not _is_lossless(fresh) or known.semi_sync_master_no_tx != fresh.semi_sync_master_no_tx
     return with_fields(
         fresh,
@@ -124,6 +128,8 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             and (_starts_clean_history(known, fresh) or _stayed_lossless(known, fresh)),
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
             "departures": known.departures,
+            "has_booted_as_source": fresh.semi_sync_master_enabled
+            and (known.has_booted_as_source or has_restarted),
             **_detachment_fields(known, fresh, began),
         },
     )

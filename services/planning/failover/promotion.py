@@ -24,7 +24,7 @@ from services.planning.failover.followers import (
 )
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.failover.loss import estimate_loss
-from services.planning.fitness import closed_warning, drawbacks, is_offline
+from services.planning.fitness import closed_warning, drawbacks, is_offline, why_unrouted
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
 from services.planning.ranking import PromotionOption
 from services.planning.scheduled_events import enable_events_steps, events_warning
@@ -76,7 +76,8 @@ def build_promotion_plan(
     _add_final_steps(steps, key, frozen.failed, policy, is_writable=gate is not None)
     if gate is not None:
         steps.add_stage(enable_events_steps(frozen.failed, chosen.instance, policy.durability))
-    closed = closed_warning(chosen.instance)
+    unrouted = why_unrouted(chosen.instance)
+    closed = closed_warning(chosen.instance) or (unrouted and f"{chosen.key} {unrouted}")
     blocked = blocked_commits_warning(key, followers.semi_sync, len(followers.acknowledging))
     warning = "; ".join(filter(None, (closed, blocked)))
     consequences = tuple(_consequences(frozen, option, followers, policy))

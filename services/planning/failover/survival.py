@@ -24,7 +24,7 @@ from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 
-__all__ = ["OutagePrediction", "Outcome", "predict_outages"]
+__all__ = ["OutagePrediction", "Outcome", "predict_commits", "predict_outages", "while_paused"]
 
 
 class Outcome(str, Enum):
@@ -66,6 +66,23 @@ def predict_outages(
         )
         results.append(replace(outcome, kind="data-center", lost=zone))
     return tuple(results)
+
+
+def predict_commits(
+    master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy, lost: InstanceKey
+) -> OutagePrediction:
+    """Predict whether the master can commit without one other server."""
+    prediction = _CommitPredictor(master, cluster, policy).without({lost})
+    return while_paused(prediction) if policy.durability.is_paused else prediction
+
+
+def while_paused(prediction: OutagePrediction) -> OutagePrediction:
+    """Return the outcome if the durability policy may not change semi-sync."""
+    if not prediction.relies_on_policy:
+        return prediction
+    detail = "commits wait, because DurabilityPolicy is paused"
+    fix = "end the master's downtime or maintenance, and enable recoveries"
+    return replace(prediction, outcome=Outcome.NEEDS_HUMAN, detail=detail, fix=fix)
 
 
 def _predict_zone_loss(

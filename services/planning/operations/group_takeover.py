@@ -14,7 +14,7 @@ from services.planning.eligibility import (
     promotion_rule_rank,
     why_too_far_behind,
 )
-from services.planning.fitness import drawbacks, why_closed
+from services.planning.fitness import drawbacks, why_closed, why_unrouted
 from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.writable_steps import group_primary_step
 
@@ -32,6 +32,7 @@ def plan_group_takeover(
     designated: InstanceKey,
     *,
     may_choose: bool,
+    is_forced: bool = False,
 ) -> Plan | Refusal:
     if primary.is_replica or not all(channel.is_stopped for channel in primary.external_channels):
         return Refusal.because(
@@ -65,6 +66,7 @@ def plan_group_takeover(
             _why_too_new(member, group),
             *promotion_bans(primary, member, policy, ""),
             why_closed(member),
+            "" if is_forced else why_unrouted(member),
             why_too_far_behind(member, policy),
             "is downtimed" * member.is_downtimed,
         ]

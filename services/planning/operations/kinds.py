@@ -12,6 +12,7 @@ from services.planning.operations.control_subject import Subject
 from services.planning.operations.move_checks import Servers
 from services.planning.operations.moves import MOVES, MoveRequest, plan_move
 from services.planning.operations.request import OperationPolicy, OperationRequest
+from services.planning.operations.retirement import RETIRE, plan_retirement
 from services.planning.operations.review import review_plan
 from services.planning.operations.takeover import plan_takeover
 from services.planning.plan import PLAN_CHANGED, Plan, Refusal
@@ -52,6 +53,8 @@ class OperationKind:
     is_policy_change: bool = False
     """Whether a durability policy made the plan. It is safe to stop after any step, so it is not reviewed or
     rolled back. After an interruption, only steps in progress are completed, and the policy plans again."""
+    is_reviewed: bool = True
+    """Whether `review_plan` judges the effect on commits. It knows nothing of a durability policy."""
     accepts_force: bool = False
     may_block_commits: bool = False
     """Whether the plan only warns about blocking semi-sync commits, because the user asked for the change."""
@@ -119,6 +122,17 @@ def _rejoin_plan(
     return plan_replica_rejoin(instance.key, request.other, servers, policy.rejoin, request.argument)
 
 
+def _retirement_plan(
+    request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
+) -> Plan | Refusal:
+    master = next((server for server in instances if server.key == request.other), None)
+    if master is None:
+        return Refusal.because(f"the master of {instance.key} is unknown: use forget to remove it")
+    promotion = policy.takeover.promotion
+    durability = replace(promotion.durability, is_paused=request.is_paused)
+    return plan_retirement(instance, master, instances, replace(promotion, durability=durability))
+
+
 def _policy_change_plan(
     request: OperationRequest, instance: Instance, instances: tuple[Instance, ...], policy: OperationPolicy
 ) -> Plan | Refusal:
@@ -177,6 +191,11 @@ OPERATION_KINDS: Mapping[str, OperationKind] = {
         checks=("the new master has all transactions of the old master, and the binary logs that it needs",),
         restores_channel=True,
     ),
+    RETIRE: OperationKind(
+        planner=_retirement_plan,
+        checks=("it has no replicas, and the master is writable and can commit without it",),
+        is_reviewed=False,
+    ),
     REBUILD: OperationKind(hooks=Hooks.REBUILD, driver=Driver.REBUILD),
 }
 """The operation kinds, keyed by API name. The store uses the same name as the operation's type."""
@@ -200,9 +219,9 @@ def plan_operation(
     plan = kind.planner(request, instance, instances, policy)
     if kind.is_policy_change or isinstance(plan, Refusal):
         return plan
-    plan = review_plan(
-        plan, instances, policy.control.deposed, may_block=kind.may_block_commits or request.force
-    )
+    if kind.is_reviewed:
+        may_block = kind.may_block_commits or request.force
+        plan = review_plan(plan, instances, policy.control.deposed, may_block=may_block)
     if isinstance(plan, Refusal):
         return plan
     if request.plan and plan.id != request.plan:

@@ -33,7 +33,9 @@ class OperationRequest:
     """The id of the plan that the user confirmed. The operation is refused if its plan has changed."""
 
     is_paused: bool = False
-    """Whether recoveries are disabled for the cluster. Only durability policy changes use this."""
+    """Whether recoveries are disabled for the cluster. Policy changes and retirements use this."""
+    cluster_id: str = ""
+    """The cluster that a rebuild adds the server to."""
 
     def __str__(self) -> str:
         other = f" {self.other}" if self.other != NO_KEY else ""

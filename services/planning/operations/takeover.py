@@ -28,7 +28,7 @@ from services.planning.external_sources import (
     why_not_movable,
 )
 from services.planning.failover.candidates import assess
-from services.planning.fitness import drawbacks
+from services.planning.fitness import drawbacks, why_unrouted
 from services.planning.mysql_shell import shell_warning
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
 from services.planning.operations.control_subject import step
@@ -84,7 +84,12 @@ def plan_takeover(
     """
     if master.is_group_member:
         switch = plan_group_takeover(
-            master, instances, policy.promotion, designated, may_choose=policy.may_choose
+            master,
+            instances,
+            policy.promotion,
+            designated,
+            may_choose=policy.may_choose,
+            is_forced=policy.forced or policy.accepts_loss,
         )
         return replace(switch, name=name) if isinstance(switch, Plan) else switch
     replicas = [peer for peer in instances if peer.master_key == master.key and peer.key != master.key]
@@ -162,6 +167,9 @@ def _plan_for(
         return Refusal.because(
             f"{chosen.key} cannot take over: {group.text}; change the writer within the group instead"
         )
+    unrouted = why_unrouted(chosen)
+    if unrouted and not (policy.forced or policy.accepts_loss):
+        return Refusal.because(f"{chosen.key} {unrouted}; --force (?force=true) overrides this")
     siblings = [
         peer
         for peer in instances
@@ -212,7 +220,7 @@ def _plan_for(
     warnings = (
         gate.warning,
         _read_only_warning(master, chosen),
-        *(f"{chosen.key} {text}" for text in drawbacks(chosen, master)),
+        *(f"{chosen.key} {text}" for text in (unrouted, *drawbacks(chosen, master)) if text),
         events_warning(master, policy.promotion.durability),
         *move_warnings(master),
         shell_warning(master, instances),

@@ -230,6 +230,7 @@ def manual_changes(server: Instance, master: Instance) -> list[str]:
     is_stopped = server.is_replica and server.receiver_state is ThreadState.STOPPED
     signs = {
         f"{server.key} is writable": not server.read_only,
+        f"{server.key} was retired": server.is_retired,
         f"the master {master.key} is read-only": not is_master_in_service(master),
         f"the IO thread of {server.key} was stopped": is_stopped and not server.last_io_errno,
         f"an earlier rebuild of {server.key} did not complete": server.downtime_reason == REBUILDING,

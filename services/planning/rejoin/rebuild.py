@@ -217,7 +217,7 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
     key = target.key
     if key == master.key or target.is_co_master:
         raise MoveRefusedError(
-            f"{key} is a master and cannot be rebuilt; for a new, empty server, name a donor with -d"
+            f"{key} is a master and cannot be rebuilt; for a new, empty server, name its cluster with -a"
         )
     keys = [
         peer.key for peer in servers if key in (peer.master_key, *(link.master_key for link in peer.channels))

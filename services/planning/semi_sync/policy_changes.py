@@ -144,6 +144,7 @@ class _PolicyPlanner:
         if (observed := self._now.observed_record()) != record:
             yield self._record_plan(observed)
             return
+        yield from self._unblock_replicas()
         yield from self._reconnect() if self._now.has_rebooted and not self._now.reliable else ()
         yield from self._add_replicas()
         count = min(configured_wait_count(master), len(self._now.reliable))
@@ -168,9 +169,9 @@ class _PolicyPlanner:
         return self._plan(Transition.SUSPEND if is_lapse else Transition.RECORD, self._record_step(observed))
 
     def _unblock_replicas(self) -> Iterator[Plan]:
-        for peer in self._now.changeable:
+        for peer in self._cluster:
             # Only on read-only servers: on a writable one, this could confirm waiting commits to clients.
-            if peer.semi_sync_master_enabled and peer.read_only:
+            if peer.semi_sync_master_enabled and peer.read_only and self._now.may_unblock(peer):
                 what = "disable source-side semi-sync, which would block its SQL thread"
                 yield self._plan(Transition.UNBLOCK_APPLIER, step(peer, StepKind.SEMI_SYNC_SOURCE_OFF, what))
 

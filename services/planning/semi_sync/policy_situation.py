@@ -135,6 +135,15 @@ class Situation:
         is_paused = self.is_paused or is_excluded_from_automation(replica)
         return not replica.maintenance and (not is_paused or self._lost_setting_on_restart(replica))
 
+    def may_unblock(self, server: Instance) -> bool:
+        """Return whether its source side may be disabled. In a pause, only a restart's effect is undone."""
+        is_member = server.key != self._master.key and server.cluster_name == self._master.cluster_name
+        if not is_member or server.maintenance:
+            return False
+        if self.is_paused or is_excluded_from_automation(server):
+            return is_up(server) and server.is_replica and server.has_booted_as_source
+        return is_up(server)
+
     def is_lagging(self, replica: Instance) -> bool:
         return (replica.replication_lag_seconds or 0) > self._policy.lag_seconds
 

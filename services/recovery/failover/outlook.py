@@ -27,7 +27,7 @@ from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
 from services.planning.failover.ahead_replicas import find_ahead_replicas
 from services.planning.failover.rehearsal import Rehearsal, rehearse
-from services.planning.failover.survival import OutagePrediction, Outcome, predict_outages
+from services.planning.failover.survival import OutagePrediction, Outcome, predict_outages, while_paused
 from services.planning.plan import FailoverPlan
 from services.policies.analysis import analysis_policy
 from services.policies.recovery import promotion_policy
@@ -115,11 +115,7 @@ class Outlook:
         def adjust(case: OutagePrediction) -> OutagePrediction:
             if case.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
                 return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
-            if case.relies_on_policy and self.is_healing_paused:
-                detail = "commits wait, because DurabilityPolicy is paused"
-                fix = "end the master's downtime or maintenance, and enable recoveries"
-                return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=detail, fix=fix)
-            return case
+            return while_paused(case) if self.is_healing_paused else case
 
         return tuple(map(adjust, self.supposed.survival))
 

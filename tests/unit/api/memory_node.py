@@ -182,6 +182,12 @@ class MemoryNode:
         self._record("locate-errant", key)
         return self.errant_in
 
+    async def poll(self, key: InstanceKey, others: tuple[InstanceKey, ...]) -> None:
+        self._record("poll", key, others)
+
+    async def count_clients(self, key: InstanceKey) -> int:
+        return 0
+
     async def refresh(self, key: InstanceKey) -> None:
         self._record("refresh", key)
 

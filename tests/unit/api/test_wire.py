@@ -69,6 +69,9 @@ IsReadOnly Reasons Severity
 
 NOT_ON_THE_WIRE = {
     "has_skipped_transaction",
+    "is_retired",
+    "is_unrouted",
+    "has_booted_as_source",
     "is_unlisted_new",
     "lacks_clone_plugin",
     "waits_for_disk_space",

@@ -67,3 +67,32 @@ def test_a_read_only_root_that_is_not_the_recorded_master_is_left_alone():
     site = Site()
     root = replace(site["m"], read_only=True, cluster_record=NO_CLUSTER_RECORD)
     assert not list(due_plans(root, site.cluster[0], DurabilityPolicy(name="lossless")))
+
+
+@pytest.mark.parametrize("pause", ["switch", "master", "replica"])
+def test_while_paused_only_a_restart_that_enabled_the_source_side_of_a_replica_is_undone(pause):
+    site = Site(**builders.LOSSLESS, semi_sync_master_clients=1)
+    record = DurabilityRecord(protection=Protection.PROTECTED, replicas=(key("a"), key("b")), started_at=1000)
+    site.inventory.set_registered(key("m"), durability=record, is_downtimed=pause == "master")
+    site.inventory.set_registered(key("a"), is_downtimed=pause == "replica")
+    site.set("b", **builders.SEMI_SYNC_REPLICA)
+
+    def unblocks():
+        policy = DurabilityPolicy(name="lossless", is_paused=pause == "switch")
+        plans = due_plans(site["m"], site.cluster[0], policy)
+        return any(plan.name == Transition.UNBLOCK_APPLIER for plan in plans)
+
+    site.set("a", semi_sync_master_enabled=True)
+    assert not unblocks()
+    site.set("a", started_at=5000)
+    assert unblocks()
+    site.set("a", read_only=False)
+    assert not unblocks()
+    site.set("a", read_only=True)
+    site.inventory.set_registered(key("a"), maintenance="dba: upgrade")
+    assert not unblocks()
+    site.inventory.set_registered(key("a"), maintenance="")
+    assert unblocks()
+    site.set("a", semi_sync_master_enabled=False)
+    site.set("a", semi_sync_master_enabled=True)
+    assert not unblocks()

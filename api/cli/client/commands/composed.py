@@ -139,7 +139,19 @@ def _in_maintenance(get: Get, _options: Options) -> Iterable[str]:
     return filter(None, [get("in-maintenance/{instance}")["Details"]])
 
 
+def _set_cluster_alias(get: Get, _options: Options) -> Iterable[str]:
+    name = quote(get("cluster-info/{text}")["ClusterName"], safe=":")
+    return printers.message(get(f"set-cluster-alias/{name}?alias={{alias}}"))
+
+
 COMPOSED = (
+    composed(
+        "set-cluster-alias",
+        _set_cluster_alias,
+        "instance alias",
+        "Give the cluster of a server (-i) an alias (-a)",
+        changes=True,
+    ),
     composed("find", _find_servers, "pattern", "List the servers whose host name matches --pattern"),
     composed("which-lost-in-recovery", _lost_in_recovery, "", "List servers downtimed as lost-in-recovery"),
     composed(

@@ -1,0 +1,1 @@
+"""``orchestray rolling-restart``: a client of the API that stores nothing, and resumes by running again."""

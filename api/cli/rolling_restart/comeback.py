@@ -1,0 +1,110 @@
+"""Brings a restarted replica back to the state that it had before."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from api.cli.client.options import ClientError
+from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
+
+__all__ = ["Comeback"]
+
+_ATTEMPTS = 3
+_SETTINGS = frozenset(
+    {
+        "set-read-only",
+        *(f"{verb}-semi-sync-{side}" for verb in ("enable", "disable") for side in ("master", "replica")),
+    }
+)
+
+
+class Comeback:
+    """Its methods return what is still missing, or "". They raise ClientError if waiting cannot help."""
+
+    def __init__(self, api: ClusterApi, before: Server, cluster_before: State) -> None:
+        self._api, self._before, self._cluster_before = api, before, cluster_before
+        self._attempts = Counter[str]()
+        self._target: list[int] | None = None
+
+    def restore(self, state: State) -> str:
+        """Run the next command that the server needs in order to replicate as before, and to catch up."""
+        server = state.server(self._before.name)
+        if not server.is_reachable:
+            return f"{server.name} is unreachable: {server.error}"
+        if command := next(self._commands(server, state), ""):
+            return self._run(command, server)
+        if server.replication == "failed":
+            raise ClientError(f"replication on {server.name} has failed: {server.error}")
+        if server.replication != "running" or server.is_deposed:
+            return f"{server.name} does not replicate{server.error and f': {server.error}'}"
+        return self._reconnect_replicas(state) or self._catch_up(server, state)
+
+    def _commands(self, server: Server, state: State) -> Iterator[str]:
+        before = self._before
+        # First, because a SQL thread that waits for an acknowledgement blocks the other commands.
+        if server.is_semi_sync_source and not before.is_semi_sync_source:
+            yield "disable-semi-sync-master"
+        if before.is_read_only and not server.is_read_only:
+            yield "set-read-only"
+        if server.is_deposed and server.replication == "none":
+            yield "rejoin"
+        if not state.is_managed and not before.is_deposed:  # a policy must record a replica before it acts
+            if server.is_semi_sync_replica != before.is_semi_sync_replica:
+                yield f"{'enable' if before.is_semi_sync_replica else 'disable'}-semi-sync-replica"
+            if before.is_semi_sync_source and not server.is_semi_sync_source:
+                yield "enable-semi-sync-master"
+        if server.replication == "stopped":
+            yield "start-replica"
+
+    def _run(self, command: str, server: Server) -> str:
+        path = f"{command}/{server.path}{'?force=true' * (command == 'restart-replica')}"
+        self._attempts[path] += 1
+        if self._attempts[path] > _ATTEMPTS:
+            raise ClientError(f"{command} has had no effect on {server.name}")
+        try:
+            self._api.change(path)
+        except ClientError as error:
+            if self._attempts[path] == _ATTEMPTS:
+                raise ClientError(f"{command} of {server.name} has failed: {error}") from None
+            return str(error)
+        advice = ": its option file does not match its role" if command in _SETTINGS else ""
+        say(f"  ran {command} on {server.name}{advice}")
+        return f"{server.name} needed {command}"
+
+    def _reconnect_replicas(self, state: State) -> str:
+        """An intermediate master's replicas would otherwise retry only after a minute."""
+        for peer in state.servers.values():
+            if peer.source == self._before.name and peer.replication == "connecting":
+                if not self._attempts[f"restart-replica/{peer.path}?force=true"]:
+                    return self._run("restart-replica", peer)
+                return f"{peer.name} does not replicate: {peer.error}"
+        return ""
+
+    def _catch_up(self, server: Server, state: State) -> str:
+        """Compare positions too, because a replica that has just connected shows no lag."""
+        self._target = self._target or state.server(server.source).position
+        has_reached = server.is_current or server.applied >= self._target
+        if has_reached and 2 * (server.lag_seconds or 0) <= state.max_lag_seconds:
+            return ""
+        behind = f": it is {server.lag_seconds} s behind" if server.lag_seconds else ""
+        return f"{server.name} has not caught up{behind}"
+
+    def protection(self, state: State) -> str:
+        """Check that the server acknowledges again. A policy may have chosen another replica instead."""
+        before, earlier, server = self._before, self._cluster_before, state.server(self._before.name)
+        is_replaced = state.is_managed and state.acknowledging_count >= earlier.acknowledging_count
+        should = before.acknowledges and not is_replaced
+        if before.is_deposed and state.is_managed:
+            should = state.master.is_semi_sync_source and state.acknowledging_count < 2
+        if should and not server.acknowledges:
+            return f"{server.name} does not acknowledge commits"
+        if earlier.master.is_semi_sync_source and not state.master.is_semi_sync_source:
+            return f"the master {state.master.name} commits without semi-sync"
+        return ""
+
+    def service(self, state: State) -> str:
+        """Check what returns only after the downtime, so that the next restart leaves readers a server."""
+        if self._before.serves_reads and not state.server(self._before.name).serves_reads:
+            return f"{self._before.name} does not serve reads"
+        return self.protection(state)

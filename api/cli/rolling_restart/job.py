@@ -1,0 +1,199 @@
+"""The steps of a rolling restart."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+
+from api.cli.client.options import ClientError
+from api.cli.client.printers import key_text
+from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
+from api.cli.rolling_restart.comeback import Comeback
+from api.cli.rolling_restart.command import RestartCommand
+from api.cli.rolling_restart.watch import MasterFailedError, Watch
+from services.host.times import add_seconds
+from services.model.plurals import pluralize
+from services.model.server_runs import is_same_run
+
+__all__ = ["RollingRestart"]
+
+_SETTLE_SECONDS = 10.0
+"""How long a failed check is repeated, as a replica may be reconnecting. A policy acts within this time."""
+_PROXY_SECONDS = 5.0
+"""HAProxy's default health check takes a restarted server back after two checks, two seconds apart."""
+_FAILOVER_SECONDS = 10.0
+
+
+class RollingRestart:
+    """Call `prepare`, and then `run`. Both raise ClientError."""
+
+    def __init__(
+        self, api: ClusterApi, command: RestartCommand, *, timeout: float, switches_back: bool
+    ) -> None:
+        self._api, self._command, self._timeout, self._switches_back = api, command, timeout, switches_back
+        self._first = api.read()
+        self._watch = Watch(api, self._first.master, timeout)
+        self.name = self._first.alias
+        self.since = api.since or add_seconds(self._first.now, 1)
+        self._has_master_failed = False
+
+    def prepare(self) -> None:
+        """Refuse a job that could not be completed, or else print its plan."""
+        state, master = self._first, self._first.master
+        if self._api.since > state.now:
+            raise ClientError(f"--since is in the future: it is now {state.now}")
+        servers = list(state.servers.values())
+        obstacles = [server.obstacle for server in servers if server.obstacle]
+        if reason := state.refusal or "; ".join(obstacles or (one.refusal for one in servers if one.refusal)):
+            raise ClientError(reason)
+        self._command.check(servers)
+        if self._switches_back:
+            state.server(state.former_master)
+        lines = list(self._plan_lines(state))
+        say(f"Rolling restart of {self.name}, whose master is {master.name}:")
+        for line in (*lines, *(f"note: {note}" for note in state.notes)):
+            say(f"  {line}")
+
+    def _plan_lines(self, state: State) -> Iterator[str]:
+        for server in state.servers.values():
+            if server.action != "restart":
+                yield f"skip {server.name}: {server.note or f'it has started since {self.since}'}"
+                continue
+            if server is state.master:
+                try:
+                    successor = key_text(self._api.plan_takeover(server)["SuccessorKey"])
+                except ClientError as error:
+                    raise ClientError(f"the takeover would be refused: {error}") from None
+                yield f"take over, to the best replica (now {successor})"
+            yield f"restart {server.name}: {self._command.text_for(server)}"
+            yield from [f"  {server.note}"] if server.note else ()
+        if self._switches_back:
+            yield f"take over, back to {state.former_master}"
+
+    def run(self) -> None:
+        self._api.since = self.since
+        say(f"If this is interrupted, run it again with --since {self.since}")
+        try:
+            self._run_steps()
+        except MasterFailedError:
+            self._has_master_failed = True
+            raise
+        skipped = [server.name for server in self._first.servers.values() if server.action == "skip"]
+        left = f"; not restarted, because delayed: {', '.join(skipped)}" if skipped else ""
+        say(f"Done: the master is {self._watch.master.name}{left}")
+
+    def _run_steps(self) -> None:
+        first = self._first
+        for server in first.servers.values():
+            if server.action == "done" and server is not first.master:
+                self._finish_earlier_restart(server)
+        for server in (server for server in first.servers.values() if server.action == "restart"):
+            if server is first.master:
+                self._take_over(None)
+            self._restart(server.name)
+        if self._switches_back and self._watch.master.name != first.former_master:
+            self._take_over(first.former_master)
+
+    def _finish_earlier_restart(self, server: Server) -> None:
+        """Repair what an interrupted job has left. Of its earlier state, only its role is known."""
+        state = self._first
+        has_replicas = any(peer.source == server.name for peer in state.servers.values())
+        wanted = replace(server, is_semi_sync_source=server.is_semi_sync_source and has_replicas)
+        if wanted != server or server.is_deposed:
+            self._watch.until(Comeback(self._api, wanted, state).restore)
+        is_expected = state.master.is_semi_sync_source and server.source == state.master.name
+        if is_expected and not state.is_managed and not server.is_semi_sync_replica:
+            command = f"orchestray -c enable-semi-sync-replica -i {server.name}"
+            say(f"note: {server.name} does not acknowledge commits; if it did before, run `{command}`")
+
+    def _restart(self, name: str) -> None:
+        watch = self._watch
+        cluster_before = watch.until(lambda state: self._why_not_now(state, name), seconds=_SETTLE_SECONDS)
+        before = cluster_before.server(name)
+        comeback = Comeback(self._api, before, cluster_before)
+        say(f"{name}: draining its readers")
+        with watch.downtime(before):
+            watch.until(lambda state: self._why_not_held(state, name), seconds=_SETTLE_SECONDS)
+            with suppress(ClientError):  # the next check waits for a node
+                if count := self._api.await_readers(before):
+                    say(f"  warning: it is still used by {pluralize(count, 'client connection')}")
+            state = watch.until(
+                lambda state: self._why_not_held(state, name) or self._why_not_now(state, name),
+                seconds=_SETTLE_SECONDS,
+            )
+            before_command = state.server(name)
+            say(f"{name}: {self._command.text_for(before)}")
+            self._command.run(before, self._timeout, watch.glance)
+            watch.until(lambda state: _why_not_restarted(state.server(name), before_command))
+            routed_at = time.monotonic() + _PROXY_SECONDS
+            watch.until(comeback.restore)
+            grace_ends_at = time.monotonic() + _PROXY_SECONDS
+            watch.until(lambda state: comeback.protection(state) if time.monotonic() < grace_ends_at else "")
+        state = watch.until(lambda state: self._why_still_held(state, name) or comeback.service(state))
+        say(f"{name}: replicates, and has caught up{', and acknowledges' * state.server(name).acknowledges}")
+        if before.serves_reads:
+            time.sleep(max(0.0, routed_at - time.monotonic()))
+
+    def _why_not_held(self, state: State, name: str) -> str:
+        server = state.server(name)
+        return (
+            ""
+            if server.downtime_reason == self._watch.reason
+            else server.obstacle or f"{name} is not downtimed"
+        )
+
+    def _why_still_held(self, state: State, name: str) -> str:
+        with suppress(ClientError):
+            self._watch.end_downtime(state, name)
+        return (
+            f"{name} is still downtimed" if state.server(name).downtime_reason == self._watch.reason else ""
+        )
+
+    def _why_not_now(self, state: State, name: str) -> str:
+        """Return why this server may not go down now."""
+        if name == state.master.name:
+            raise ClientError(f"{name} is the master")
+        return self._first_obstacle(state) or state.server(name).refusal
+
+    def _first_obstacle(self, state: State) -> str:
+        others = (server for server in state.servers.values() if server.downtime_reason != self._watch.reason)
+        return state.refusal or next((server.obstacle for server in others if server.obstacle), "")
+
+    def _take_over(self, successor: str | None) -> None:
+        state = self._watch.until(self._first_obstacle, seconds=_SETTLE_SECONDS)
+        old = state.master
+        new, warning = self._api.take_over(old, state.server(successor) if successor else None)
+        say(f"{new} has replaced the master {old.name}")
+        if warning:
+            say(f"  warning: {warning}")
+        self._watch.master = state.server(new)
+        deadline = time.monotonic() + _SETTLE_SECONDS
+        while time.monotonic() < deadline:  # a node that does not lead learns of it a moment later
+            with suppress(ClientError):
+                self._watch.look()
+                return
+            time.sleep(0.5)
+
+    def standing(self) -> Iterator[str]:
+        """Describe the cluster after a stop. If the master has failed, wait a moment for its successor."""
+        deadline = time.monotonic() + _FAILOVER_SECONDS * self._has_master_failed
+        try:
+            while (state := self._api.read()).master.is_down and time.monotonic() < deadline:
+                time.sleep(0.5)
+        except (ClientError, KeyboardInterrupt) as error:
+            yield f"the cluster cannot be read: {str(error) or 'interrupted'}"
+            return
+        for server in state.servers.values():
+            role = "master" if server is state.master else "old master" if server.is_deposed else "replica"
+            progress = {"restart": "not restarted", "skip": "skipped", "done": "restarted"}[server.action]
+            yield "; ".join(filter(None, (f"{server.name}: {role}, {progress}", server.obstacle)))
+
+
+def _why_not_restarted(server: Server, before: Server) -> str:
+    if not server.is_reachable:
+        return f"{server.name} has not returned: {server.error}"
+    if is_same_run(server.started_at, before.started_at):
+        return f"{server.name} has not restarted, although the command succeeded"
+    return ""

@@ -1,0 +1,106 @@
+"""Decides in which order a rolling restart takes a cluster's servers, and what keeps it from going on.
+
+The client runs the job, and asks again before each step. So the plan follows from the polls and from one time
+alone: a server that has started since then is done.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from enum import Enum
+
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.planning.eligibility import PromotionPolicy
+from services.planning.operations.routine_checks import absence_of, why_unsupported
+
+__all__ = ["Action", "RestartPlan", "Turn", "plan_rolling_restart"]
+
+
+class Action(str, Enum):
+    RESTART = "restart"
+    SKIP = "skip"
+    DONE = "done"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Turn:
+    server: Instance
+    action: Action
+    is_deposed: bool
+    obstacle: str
+    """Why no server of the cluster may be restarted while this one is in its current state."""
+    refusal: str
+    """Why this server may not be restarted now."""
+    note: str
+
+
+@dataclass(frozen=True, slots=True)
+class RestartPlan:
+    turns: tuple[Turn, ...]
+    """Replicas come before their sources, because a replica may not be older than its source."""
+    refusal: str
+    notes: tuple[str, ...]
+    is_managed: bool
+
+
+def plan_rolling_restart(
+    master: Instance,
+    servers: Sequence[Instance],
+    policy: PromotionPolicy,
+    *,
+    deposed: Collection[InstanceKey] = (),
+    done: Collection[InstanceKey] = (),
+    is_resumed: bool = False,
+) -> RestartPlan:
+    """Plan the job. A resumed one takes on an old master that could not follow its upgraded successor."""
+    turns = []
+    for server in sorted(servers, key=lambda one: (one.key == master.key, -one.replication_depth, one.key)):
+        is_deposed = server.key in deposed
+        action = (
+            Action.DONE if server.key in done else Action.SKIP if server.sql_delay_seconds else Action.RESTART
+        )
+        refusal, note = absence_of(server, master, servers, policy) if action is Action.RESTART else ("", "")
+        turns.append(
+            Turn(
+                server=server,
+                action=action,
+                is_deposed=is_deposed,
+                obstacle=_obstacle(server, master, awaits_rejoin=is_deposed and is_resumed),
+                refusal=refusal,
+                note=f"it is delayed by {server.sql_delay_seconds} s" if action is Action.SKIP else note,
+            )
+        )
+    refusal = why_unsupported("rolling-restart", servers) or _why_no_successor(master, servers)
+    return RestartPlan(tuple(turns), refusal, _pair_notes(master, servers), policy.durability.is_managed)
+
+
+def _obstacle(server: Instance, master: Instance, *, awaits_rejoin: bool) -> str:
+    key = server.key
+    if server.maintenance:
+        return f"{key} is in maintenance ({server.maintenance})"
+    if server.is_downtimed and server.downtime_reason != LOST_IN_RECOVERY:
+        why = f"{server.downtime_owner}: {server.downtime_reason}"
+        return f"{key} is downtimed until {server.downtime_end_timestamp} ({why})"
+    if not server.is_last_check_valid:
+        return f"{key} is unreachable ({server.last_check_error})"
+    if key == master.key:
+        return f"the master {key} is read-only" if server.read_only and not server.is_standby else ""
+    if awaits_rejoin or (server.replication_running and server.cluster_name == master.cluster_name):
+        return ""
+    return f"{key} does not replicate from the master"
+
+
+def _why_no_successor(master: Instance, servers: Sequence[Instance]) -> str:
+    if len(servers) > 1:
+        return ""
+    return f"{master.key} has no replica that could take over, so restart it yourself"
+
+
+def _pair_notes(master: Instance, servers: Sequence[Instance]) -> tuple[str, ...]:
+    current = [peer for peer in servers if peer.key != master.key and not peer.sql_delay_seconds]
+    if len(current) != 1:
+        return ()
+    return ("in a pair, no server can replace the master while the other one restarts",)
