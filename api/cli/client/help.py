@@ -16,6 +16,7 @@ BUILT_IN = {
     "api": "Invoke any API path (-P); output the JSON reply",
 }
 _EXAMPLES = {
+    "alias": "-a ALIAS",
     "instance": "-i db1:3306",
     "instance|alias": "-a orders",
     "destination": "-d db2:3306",

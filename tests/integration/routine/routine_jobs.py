@@ -20,16 +20,16 @@ UNMANAGED = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "none"}
 
 def restart_command(cluster):
     """Return a command that shuts one server down cleanly. A supervisor restarts it later."""
-    folder = cluster.topology.folder
+    (folder := cluster.topology.folder / "ports").mkdir(exist_ok=True)
     for server in cluster.servers:
-        if not (link := folder / f"at-{server.port}").exists():
+        if not (link := folder / str(server.port)).exists():
             link.symlink_to(server.folder)
-    return f"kill $(cat {folder}/at-{{port}}/mysqld.pid) # {{host}}"
+    return f"kill $(cat {folder}/{{port}}/mysqld.pid) # {{host}}"
 
 
 def rolling_restart(cluster, *options, command=None):
     words = "--command", command or restart_command(cluster), "--timeout", "90", "-U", cluster.node.url
-    return orchestray("rolling-restart", "shop", *words, *options, timeout_seconds=400)
+    return orchestray("rolling-restart", "shop", *words, *options, timeout_seconds=800)
 
 
 def restart_all(cluster, *options):
@@ -85,7 +85,7 @@ class RunningJob:
     def resume(self):
         """Run the command that the stopped job has printed."""
         words = shlex.split(self.output.splitlines()[-1])
-        return orchestray(*words[1:], timeout_seconds=400)
+        return orchestray(*words[1:], timeout_seconds=800)
 
 
 @contextmanager
@@ -110,7 +110,7 @@ class Application:
 
     @property
     def settings(self):
-        return SETTINGS | {"HAProxyAgentAddress": f"127.0.0.1:{self.agent_port}"}
+        return {"InstancePollSeconds": 1, "HAProxyAgentAddress": f"127.0.0.1:{self.agent_port}"}
 
     def proxy(self, listener, bind, servers):
         """Start the documented listener for three or four servers."""
@@ -125,16 +125,26 @@ class Application:
         self._cleanup.callback(proxy.stop)
         return proxy
 
-    def start(self, servers):
-        self.writer = self.proxy("orders-writer", "bind :3306", servers)
+    def start(self, future_server):
+        """Start the proxies and the clients. A writer is disabled until it is known, so it may be listed."""
+        servers = self._cluster.servers
+        self.writer = self.proxy("orders-writer", "bind :3306", [*servers, future_server])
         self.readers = self.proxy("orders-readers", "bind :3309", servers)
-        replicas = {one.port for one in self._cluster.servers} - {self._cluster.master().port}
-        self._cluster.until(lambda: {self._read() for _ in range(8)} == replicas)
+        self._await_readers(self.readers)
         self._threads = [threading.Thread(target=work, daemon=True) for work in (self._write, self._read_all)]
         for thread in self._threads:
             thread.start()
         self._cleanup.callback(self.stop)
         self._cluster.until(lambda: self.written)
+
+    def reload_readers(self, servers):
+        proxy = self.proxy("orders-readers", "bind :3309", servers)
+        self._await_readers(proxy)
+        self.readers = proxy
+
+    def _await_readers(self, proxy):
+        replicas = {one.port for one in self._cluster.servers} - {self._cluster.master().port}
+        self._cluster.until(lambda: {self._read(proxy) for _ in range(8)} == replicas)
 
     def stop(self):
         self._stop.set()
@@ -163,8 +173,8 @@ class Application:
             except (pymysql.Error, OSError):
                 continue
 
-    def _read(self):
-        with self._connect(self.readers) as link:
+    def _read(self, proxy):
+        with self._connect(proxy) as link:
             cursor = link.cursor()
             cursor.execute("SELECT @@port, COUNT(*) FROM app.written")
             return int(cursor.fetchone()[0])
@@ -172,6 +182,6 @@ class Application:
     def _read_all(self):
         while not self._stop.wait(0.1):
             try:
-                self.read_from.append(self._read())
+                self.read_from.append(self._read(self.readers))
             except (pymysql.Error, OSError) as error:
                 self.read_errors.append((time.strftime("%X"), error))

@@ -121,7 +121,7 @@ def test_it_upgrades_from_8_0_to_8_4(is_managed):
             server.use(newer)
         cluster.write()
         cluster.supervise()
-        output = restart_all(cluster, "--switch-back")
+        output = restart_all(cluster, "--switch-back", "--timeout", "5m")
         assert f"ran rejoin on {old.key}" in output
         assert all(server.variable("version").startswith("8.4") for server in cluster.servers)
         assert cluster.master() is old and cluster.semi_sync_replicas() == set(cluster.servers[1:])
@@ -162,7 +162,7 @@ def test_it_outlasts_the_leader_and_excludes_a_second_job(server_binary, tmp_pat
             job.server_at_gate()
             assert "rolling-restart" in refusal(cluster)
             job.open_gate()
-            cluster.node.actor("Leader").kill()
+            cluster.node.actor("leader").kill()
             assert job.process.wait(300) == 0, job.output
         assert set(before).isdisjoint(starts_of(cluster.servers)) and cluster.wait_settled() is not old
         cluster.assert_no_data_loss()

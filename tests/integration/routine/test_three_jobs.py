@@ -48,7 +48,8 @@ def test_the_three_jobs_disturb_no_client_and_fire_no_alert(server_binary, tmp_p
         cluster.start_node(**application.settings | ({} if is_managed else UNMANAGED))
         cluster.wait_settled() if is_managed else cluster.await_record()
         dba = cleanup.enter_context(on_call(cluster, tmp_path))
-        application.start([*cluster.servers, new])
+        run_command(cluster, "set-cluster-alias", "-i", old.key, "-a", "shop")
+        application.start(new)
         supervisor, before = cluster.supervise(), starts_of(cluster.servers)
 
         output = restart_all(cluster)
@@ -59,6 +60,8 @@ def test_the_three_jobs_disturb_no_client_and_fire_no_alert(server_binary, tmp_p
         assert cluster.is_semi_sync_source(master) and not cluster.is_semi_sync_source(old)
 
         add_server(cluster, new)
+        everyone = list(cluster.servers)
+        application.reload_readers(everyone)
         cluster.until(lambda: new in cluster.semi_sync_replicas() and new.port in application.read_from)
 
         done = run_command(cluster, "retire", "-i", old.key)
@@ -69,6 +72,7 @@ def test_the_three_jobs_disturb_no_client_and_fire_no_alert(server_binary, tmp_p
         reads = len(application.read_from)
         cluster.until(lambda: len(application.read_from) > reads + 20)
         assert old.port not in application.read_from[reads:]
+        application.reload_readers(everyone)  # a new HAProxy must not use it either
         dba.all_is_well()
 
         application.stop()
@@ -88,6 +92,7 @@ def test_a_server_that_haproxy_does_not_list_is_reported_and_not_promoted(server
         application, (master, *listed, unlisted) = Application(cluster, tmp_path, cleanup), cluster.servers
         cluster.start_node(**application.settings).wait_settled()
         dba = cleanup.enter_context(on_call(cluster, tmp_path))
+        run_command(cluster, "set-cluster-alias", "-i", master.key, "-a", "shop")
         run_command(cluster, "register-candidate", "-i", unlisted.key, "-R", "prefer")
         dba.all_is_well()  # without any checks
 
