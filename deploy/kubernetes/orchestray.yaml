@@ -43,14 +43,14 @@ spec:
     - { name: http, port: 3000 }
     - { name: raft, port: 10008 }
 ---
-# Every node serves reads, and forwards changes to the leader
+# Every node serves reads, and forwards changes to the leader. Without a majority no pod is ready: read through
+# orchestray-nodes. publishNotReadyAddresses would also send clients to the pod of a lost host.
 apiVersion: v1
 kind: Service
 metadata:
   name: orchestray
   labels: { app.kubernetes.io/name: orchestray }
 spec:
-  publishNotReadyAddresses: true # without a majority no pod is ready, but all still serve reads and the page
   selector: { app.kubernetes.io/name: orchestray }
   ports:
     - { name: http, port: 3000 }
@@ -90,6 +90,10 @@ spec:
   replicas: 3
   minReadySeconds: 15 # a member is reported ready for its first 5 s, before an election can have ended
   podManagementPolicy: Parallel # raft needs all pods for its first start
+  # A rolling update of parallel pods deletes one even while another is down, which loses the majority
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # lets `kubectl apply` remove the default from an existing StatefulSet
   selector:
     matchLabels: { app.kubernetes.io/name: orchestray }
   template:

@@ -193,6 +193,22 @@ def test_kubernetes_accepts_the_manifests() -> None:
         kubernetes_validate.validate(manifest, "1.31", strict=True)
 
 
+def test_only_the_service_of_the_members_includes_unready_pods() -> None:
+    """Kubernetes also counts the pod of a lost host as unready, and clients must not be sent there."""
+    includes_unready = {
+        manifest["metadata"]["name"]: manifest["spec"].get("publishNotReadyAddresses", False)
+        for manifest in _manifests()
+        if manifest["kind"] == "Service"
+    }
+    assert includes_unready == {"orchestray-nodes": True, "orchestray": False}
+
+
+def test_kubernetes_does_not_roll_the_pods_by_itself() -> None:
+    """With parallel pods, a rolling update ignores that another member is down (kubernetes#96218)."""
+    (spec,) = [manifest["spec"] for manifest in _manifests() if manifest["kind"] == "StatefulSet"]
+    assert spec["updateStrategy"]["type"] == "OnDelete"
+
+
 @pytest.mark.parametrize("pod", ["orchestray-0", "orchestray-2"])
 def test_the_shared_config_map_gives_each_pod_its_own_raft_address(
     pod: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
