@@ -40,7 +40,7 @@ from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, StartFailure, retry_until_started, tune_garbage_collector
 from services.config import Settings
 from services.config.addresses import parse_listen_address
-from services.host.ports import bind_unix
+from services.host.ports import bind_tcp, bind_unix
 from services.host.process_lock import ProcessLock
 from services.host.processor_time import is_process_hung
 from services.host.timeouts import wait_for
@@ -50,7 +50,7 @@ from services.node.interface import Node
 from services.store.backend import backend_of
 from services.store.store import Store
 
-__all__ = ["Gateway", "listen"]
+__all__ = ["Gateway"]
 
 APPLICATION = "api.app:create_app"
 """The application factory, which takes a `Node`. It is loaded by name, so actors need not import the API."""
@@ -182,7 +182,7 @@ class Gateway:
         """Bind to the address, retrying until it is free. The caller listens once it can serve requests."""
         while True:
             try:
-                return listen(host, port)
+                return bind_tcp(host, port)
             except OSError as error:
                 self._state = StartFailure(f"cannot listen on {host}:{port}: {error.strerror} ({key})")
                 await asyncio.sleep(_BIND_RETRY_SECONDS)
@@ -237,18 +237,3 @@ async def _wait_until_stopped(server: Any, stopping: asyncio.Event) -> None:
     while not await server.on_tick(0):
         with contextlib.suppress(asyncio.TimeoutError):
             await wait_for(stopping.wait(), _TICK_SECONDS)
-
-
-def listen(host: str, port: int) -> socket.socket:
-    """Return a TCP socket that is bound to the address but not yet listening. Raises OSError."""
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # asyncio disables Nagle's algorithm only if the protocol is explicitly IPPROTO_TCP. With Nagle's
-    # algorithm, a response on a keep-alive connection stalls for 40 ms between its headers and its body.
-    listening = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
-    try:
-        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listening.bind((host, port))
-    except OSError:
-        listening.close()
-        raise
-    return listening

@@ -19,6 +19,7 @@ import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from services.config import Settings
+from services.host.ports import unmapped
 from services.host.tls_files import current_context, file_stamp
 from services.model.request_errors import MAX_HEAD_BYTES
 
@@ -97,6 +98,8 @@ class _Connection(H11Protocol):
         if self.certificate_file:
             self.app_state = {**self.app_state, **self._certificate_state(transport)}
         super().connection_made(transport)
+        if self.client:  # access rules and the audit log use this address
+            self.client = unmapped(self.client[0]), self.client[1]
         with contextlib.suppress(OSError):  # the client has already disconnected
             raw = transport.get_extra_info("socket")
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * _READ_SECONDS)

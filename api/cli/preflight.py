@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import socket
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -13,7 +12,7 @@ from pathlib import Path
 from actors.predecessor import await_predecessor
 from services.config import Settings
 from services.config.addresses import parse_listen_address
-from services.host.ports import bind_unix
+from services.host.ports import bind_tcp, bind_unix
 from services.node.startup_checks import refuse_moved_member, refuse_unsupported
 
 __all__ = ["PreflightError", "check_host_ready", "check_settings", "node_lock"]
@@ -46,11 +45,8 @@ def check_host_ready(settings: Settings, stop: threading.Event) -> None:
             if not address:
                 continue
             host, port = parse_listen_address(address)
-            probe = probes.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
-                probe.bind((host, port))
-                probe.listen()
+                probes.enter_context(bind_tcp(host, port)).listen()
             except OSError as error:
                 raise PreflightError(
                     f"{key}: cannot listen on {address}: {error.strerror or error}"

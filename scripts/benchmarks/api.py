@@ -30,7 +30,6 @@ from sqlalchemy import Connection as DatabaseConnection
 from sqlalchemy import insert
 
 from actors.actor_names import GATEWAY
-from actors.gateway.actor import listen
 from actors.gateway.api_node import ApiNode
 from actors.gateway.push import Push
 from actors.leadership import LeaderClock
@@ -67,7 +66,9 @@ def measure(folder: Path, instances: int, requests: int, apart: float) -> None:
     file.write_text(json.dumps(settings))
     file.chmod(0o600)
     pushes, pushed = multiprocessing.Pipe(duplex=False)
-    with listen("127.0.0.1", 0) as listening:
+    # As in the gateway, IPPROTO_TCP makes asyncio disable Nagle's algorithm.
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP) as listening:
+        listening.bind(("127.0.0.1", 0))
         listening.listen(64)
         port = listening.getsockname()[1]
         parts = [

@@ -153,7 +153,7 @@ class ProxyKeys(KeyValueKeys):
     HAProxyAgentAddress: str = key(
         CheckedText(check_listen_address),
         "",
-        "host and port on which to listen for HAProxy agent checks",
+        "host and port on which to listen for HAProxy agent checks, written like `ListenAddress`",
         restart=True,
         own=True,
     )

@@ -64,7 +64,7 @@ class ServiceKeys:
     ListenAddress: str = key(
         _LISTEN,
         ":3000",
-        "host and port of the HTTP API; without a host, it listens on all interfaces",
+        "host and port of the HTTP API; without a host, it listens on all IPv4 and IPv6 addresses",
         restart=True,
         group="Service and API",
     )
@@ -289,11 +289,16 @@ class ServiceKeys:
     RaftNodes: tuple[str, ...] = key(
         TextList(check_endpoint), (), "addresses of all raft members, including this node", restart=True
     )
-    RaftBind: str = key(_ENDPOINT, "127.0.0.1:10008", "address on which this member listens", restart=True)
+    RaftBind: str = key(
+        _ENDPOINT,
+        "127.0.0.1:10008",
+        "address on which this member listens; `0.0.0.0` is all IPv4 addresses, and `[::]` adds IPv6",
+        restart=True,
+    )
     RaftAdvertise: str = key(
         _ENDPOINT,
         "",
-        "this member's entry in `RaftNodes`; empty: `RaftBind`, or the host name if `RaftBind` is `0.0.0.0`",
+        "this member's entry in `RaftNodes`; empty: `RaftBind`, or the host name if that is a wildcard",
         restart=True,
     )
     DefaultRaftPort: int = key(PORT, 10008, "port for raft addresses that omit one", restart=True)

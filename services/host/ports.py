@@ -1,4 +1,4 @@
-"""Finds free TCP ports on the loopback interface, and binds Unix sockets."""
+"""Finds free TCP ports on the loopback interface, and binds TCP and Unix sockets."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import socket
 from collections import deque
 from pathlib import Path
 
-__all__ = ["LOOPBACK", "NoFreePortError", "bind_unix", "free_port", "is_free"]
+__all__ = ["LOOPBACK", "NoFreePortError", "bind_tcp", "bind_unix", "free_port", "is_free", "unmapped"]
 
 LOOPBACK = "127.0.0.1"
 
@@ -72,6 +72,41 @@ def _ephemeral_range() -> tuple[int, int]:
     if int(low) <= _FIRST and int(high) >= _LAST - 1000:
         return _DEFAULT_EPHEMERAL  # the configured range leaves almost no ports, so it cannot be avoided
     return int(low), int(high)
+
+
+def bind_tcp(host: str, port: int) -> socket.socket:
+    """Return a TCP socket that is bound to the address but not yet listening. Raises OSError.
+
+    An empty host means all IPv4 addresses, and all IPv6 addresses if this host has IPv6. Pass the addresses
+    of such a socket's clients through `unmapped`.
+    """
+    if not host:
+        try:
+            return _bind(socket.AF_INET6, host, port)
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:  # with IPv4 alone, IPv6 clients would reach another program
+                raise
+    return _bind(socket.AF_INET6 if ":" in host else socket.AF_INET, host, port)
+
+
+def _bind(family: socket.AddressFamily, host: str, port: int) -> socket.socket:
+    # asyncio disables Nagle's algorithm only if the protocol is explicitly IPPROTO_TCP. With Nagle's
+    # algorithm, a response on a keep-alive connection stalls for 40 ms between its headers and its body.
+    listening = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    try:
+        listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6 and not host:  # the default depends on net.ipv6.bindv6only
+            listening.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        listening.bind((host, port))
+    except OSError:
+        listening.close()
+        raise
+    return listening
+
+
+def unmapped(host: str) -> str:
+    """Return ``10.0.0.5`` for ``::ffff:10.0.0.5``, which is how an IPv6 socket reports an IPv4 address."""
+    return host.removeprefix("::ffff:") if "." in host else host
 
 
 def bind_unix(path: str) -> socket.socket:

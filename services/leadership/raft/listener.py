@@ -19,6 +19,7 @@ import structlog
 
 from services.host import round_trips
 from services.host.clock import boottime
+from services.host.ports import bind_tcp, unmapped
 from services.host.tasks import TaskSet, cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, server_handshake
@@ -110,7 +111,7 @@ class Listener:
                 continue
             self._unauthenticated += 1
             connection.setblocking(False)
-            self._tasks.start(self._serve(connection, str(address[0]))).add_done_callback(
+            self._tasks.start(self._serve(connection, unmapped(address[0]))).add_done_callback(
                 partial(_close_if_cancelled, connection)
             )
 
@@ -179,18 +180,22 @@ class Listener:
 
 
 async def _open_sockets(host: str, port: int) -> list[socket.socket]:
-    """Open a listening socket on each address of the host. Raises OSError."""
+    """Open a listening socket on each address of the host; ``::`` includes IPv4. Raises OSError."""
     with contextlib.ExitStack() as opened:
         sockets = []
-        for family, address in await _resolve_bind_addresses(host, port):
-            sock = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
+        if host == "::":  # RaftBind cannot have an empty host
+            sockets.append(opened.enter_context(bind_tcp("", port)))
+        else:
+            for family, address in await _resolve_bind_addresses(host, port):
+                sock = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                if family == socket.AF_INET6:
+                    sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+                sock.bind(address)
+                sockets.append(sock)
+        for sock in sockets:
             sock.setblocking(False)
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            if family == socket.AF_INET6:
-                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            sock.bind(address)
             sock.listen(_BACKLOG)
-            sockets.append(sock)
         opened.pop_all()  # keep the sockets open
         return sockets
 
