@@ -20,6 +20,7 @@ from packaging.utils import canonicalize_name
 from actors import ray_versions
 from actors.processes import dashboard
 from services.config import load
+from services.host.ports import free_port
 from services.version import RELEASE
 from tests.support.hosts.units import UNITS, Unit, environment_of
 from tests.support.paths import ROOT
@@ -158,6 +159,28 @@ def test_files_copied_into_the_image_exist_and_match_dockerignore() -> None:
     kept = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
     assert sources == kept >= {"pyproject.toml", "constraints.txt", "actors", "api", "orchestray", "services"}
     assert all((ROOT / source).exists() for source in sources)
+
+
+def test_the_keepalived_check_is_installed_where_selinux_lets_it_connect() -> None:
+    text = (ROOT / "deploy/keepalived/keepalived.conf").read_text()
+    (script,) = re.findall(r'(?m)^ *script "(\S+)', text)
+    assert Path(script).parent == Path("/usr/libexec/keepalived")
+    assert f"/dev/stdin {script}\n" in (ROOT / "docs/deploy/routing.md").read_text()
+
+
+@pytest.mark.parametrize("is_beside", [False, True])
+def test_the_keepalived_check_finds_its_account(is_beside: bool, tmp_path: Path) -> None:
+    script = shutil.copy(ROOT / "deploy/keepalived/may-hold-address", tmp_path)
+    for name, body in {"ip": "echo held", "mysql": f'echo "$1" >{tmp_path}/option; echo 0'}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
+        (tmp_path / name).chmod(0o755)
+    account = tmp_path / "client.cnf" if is_beside else Path("/etc/keepalived/client.cnf")
+    if is_beside:
+        account.touch()
+    no_leader = f"127.0.0.1:{free_port()}"
+    command = [script, "db1:3306", "orders", "127.0.0.1", no_leader]
+    subprocess.run(command, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, timeout=30, check=True)
+    assert (tmp_path / "option").read_text() == f"--defaults-file={account}\n"
 
 
 def _manifests() -> list[dict[str, Any]]:

@@ -65,7 +65,7 @@ class Site:
         for shown, real in {
             "orc-1:3307 orc-2:3307 orc-3:3307": " ".join(self.agents),
             "db1:3306": str(server.key),
-            "/etc/keepalived": str(folder),
+            "/usr/libexec/keepalived": str(folder),
             "10.0.0.100": ADDRESS,
             "eth0": "wire",
         }.items():
