@@ -11,11 +11,12 @@ RUN python3 -m venv /opt/orchestray
 # Install the dependencies first, so that Docker caches this layer until they change
 COPY pyproject.toml ./
 COPY constraints.txt ./
-RUN mkdir actors api orchestray services && touch README.md orchestray/orchestray.pth \
+RUN mkdir actors api deploy orchestray services && touch README.md orchestray/orchestray.pth \
     && /opt/orchestray/bin/pip install --no-cache-dir --quiet -c constraints.txt '.[zookeeper]' \
     && /opt/orchestray/bin/pip uninstall --yes --quiet orchestray
 COPY actors actors
 COPY api api
+COPY deploy deploy
 COPY orchestray orchestray
 COPY services services
 RUN /opt/orchestray/bin/pip install --no-cache-dir --quiet --no-deps .

@@ -8,8 +8,8 @@
 #
 # Needs ssh and rsync here and on the head, and Python >= 3.10 with venv everywhere. Ray requires the same Python
 # on all hosts, including its patch version. The head reaches the workers by ssh, with a copy of the key.
-# A head that is started this way is not restarted if it is killed. For that, use the systemd units in
-# deploy/systemd (docs/deploy/ray.md).
+# A head that is started this way is not restarted if it is killed. For that, use the systemd units that
+# `orchestray template` prints (docs/deploy/ray.md).
 
 cluster_name: orchestray
 

@@ -19,7 +19,7 @@ def untested_ray_warning() -> str:
         return ""
     return (
         f"Ray {version('ray')} is not supported by the fast start, so the node starts slower and needs three "
-        "times the memory: install orchestray with `pip install -c constraints.txt`"
+        "times the memory: install the versions that `orchestray template constraints` lists"
     )
 
 

@@ -10,6 +10,7 @@ from api.cli.client.commands import COMMANDS
 from api.cli.client.help import BUILT_IN
 from api.cli.client.options import OPTION_HELP
 from api.cli.main import SUBCOMMANDS
+from api.cli.template import TEMPLATES
 
 __all__ = ["run"]
 
@@ -22,6 +23,7 @@ _orchestray() {{
         sandbox) choices="up down status restart" ;;
         raft) choices="status add remove replace recover" ;;
         completion) choices="bash zsh" ;;
+        template) choices="{templates}" ;;
         -R|--promotion-rule) choices="prefer neutral prefer_not must_not" ;;
         *) if [ "$COMP_CWORD" = 1 ]; then choices="{subcommands} help -c --version"
            elif [[ $word = -* && ${{COMP_WORDS[1]}} = -* ]]; then choices="{options}"
@@ -47,7 +49,10 @@ def run(words: Sequence[str]) -> int:
     options = " ".join(sorted(set(re.findall(r"--[a-z-]+", OPTION_HELP))))
     print(
         _SCRIPT.format(
-            commands=" ".join([*COMMANDS, *BUILT_IN]), subcommands=" ".join(SUBCOMMANDS), options=options
+            commands=" ".join([*COMMANDS, *BUILT_IN]),
+            subcommands=" ".join(SUBCOMMANDS),
+            templates=" ".join(TEMPLATES),
+            options=options,
         )
     )
     return 0

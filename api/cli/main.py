@@ -32,6 +32,7 @@ Migrate from orchestrator:
   orchestray compare --with URL       list the differences between its view and this node's
 
 Operate the nodes:
+  orchestray template [NAME]          print a systemd unit, alert rules or another deployment file
   orchestray raft status              list the raft members; also add, remove, replace and recover
   orchestray backup FILE              back up the store to a file; `restore` restores it
 
@@ -67,6 +68,7 @@ SUBCOMMANDS = {
     "serve": "api.cli.serve",
     "show": "api.cli.show",
     "status": "api.cli.cluster",
+    "template": "api.cli.template",
     "up": "api.cli.cluster",
 }
 _LINUX_ONLY = frozenset({"serve", "sandbox", "up"})

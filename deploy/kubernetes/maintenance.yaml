@@ -1,5 +1,6 @@
 # A pod with the volume and the name of the member orchestray-0, but without a running node. It is for
-# `orchestray restore` and `orchestray raft recover`: see docs/deploy/containers.md.
+# `orchestray restore` and `orchestray raft recover`: see "Containers" in the manual.
+#   orchestray template kubernetes-maintenance >maintenance.yaml     # then set the image
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,4 +1,6 @@
-# Three raft nodes in one namespace: kubectl apply -n NAMESPACE -f orchestray.yaml
+# Three raft nodes in one namespace:
+#   orchestray template kubernetes >orchestray.yaml     # then set the image and DiscoverySeeds
+#   kubectl apply -n NAMESPACE -f orchestray.yaml
 #
 # First create the secret, with your own values:
 #   kubectl create secret generic orchestray -n NAMESPACE \

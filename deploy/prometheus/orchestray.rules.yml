@@ -1,4 +1,8 @@
-# Alerts about orchestray and the clusters that it monitors. In prometheus.yml:
+# Alerts about orchestray and the clusters that it monitors:
+#
+#   orchestray template alerts >/etc/prometheus/orchestray.rules.yml
+#
+# In prometheus.yml:
 #
 #   rule_files: [orchestray.rules.yml]
 #   scrape_configs:

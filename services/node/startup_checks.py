@@ -58,7 +58,7 @@ def refuse_changed_driver() -> None:
     if changed := changed_driver_interfaces():
         problem = (
             f"the installed PyMySQL lacks private interfaces that orchestray needs ({', '.join(changed)}): "
-            "install orchestray with `pip install -c constraints.txt`"
+            "install the version that `orchestray template constraints` lists"
         )
         raise ConfigurationError([problem])
 

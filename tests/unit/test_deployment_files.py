@@ -157,7 +157,9 @@ def test_files_copied_into_the_image_exist_and_match_dockerignore() -> None:
     copied = [words[1] for line in text.splitlines() if (words := line.split())[:1] == ["COPY"]]
     sources = {source for source in copied if not source.startswith("--")}
     kept = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
-    assert sources == kept >= {"pyproject.toml", "constraints.txt", "actors", "api", "orchestray", "services"}
+    packaged = {"pyproject.toml", "constraints.txt", "actors", "api", "deploy", "orchestray", "services"}
+    assert {source.partition("/")[0] for source in sources} == kept
+    assert sources >= packaged
     assert all((ROOT / source).exists() for source in sources)
 
 

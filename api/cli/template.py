@@ -1,0 +1,77 @@
+"""``orchestray template [NAME]``: prints a deployment file, so that an installation needs no checkout.
+
+This module may import only the standard library: ``constraints`` is printed before pip installs anything else.
+"""
+
+from __future__ import annotations
+
+import argparse
+import difflib
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from api.cli.closed_pipe import discard_output
+
+__all__ = ["TEMPLATES", "Template", "run"]
+
+_PROGRAM = "orchestray template"
+_ROOT = Path(__file__).resolve().parents[2]
+"""The checkout, or the installed package, which has the files at the same relative paths."""
+
+
+class Template(NamedTuple):
+    path: str
+    description: str
+
+
+TEMPLATES = {
+    "constraints": Template("constraints.txt", "the tested versions of all dependencies, for pip install -c"),
+    "systemd": Template("deploy/systemd/orchestray.service", "systemd unit of a node"),
+    "systemd-hardening": Template("deploy/systemd/hardening.conf", "stricter settings for that unit, if no hook needs sudo"),
+    "systemd-head": Template("deploy/systemd/orchestray-head.service", "systemd unit of the head of a Ray cluster"),
+    "systemd-worker": Template("deploy/systemd/orchestray-worker.service", "systemd unit of a Ray worker"),
+    "ray-env": Template("deploy/systemd/ray.env", "Ray's settings for the head and the workers"),
+    "kubernetes": Template("deploy/kubernetes/orchestray.yaml", "Kubernetes manifests for three raft nodes"),
+    "kubernetes-maintenance": Template("deploy/kubernetes/maintenance.yaml", "pod for restoring a store or recovering raft"),
+    "alerts": Template("deploy/prometheus/orchestray.rules.yml", "Prometheus alert rules"),
+    "dashboard": Template("deploy/grafana/orchestray.json", "Grafana dashboard"),
+    "haproxy": Template("deploy/haproxy/routing.cfg", "HAProxy configuration that routes clients to the master and the readers"),
+    "haproxy-mysql-check": Template("deploy/haproxy/mysql-check.cfg", "HAProxy health check that logs in to MySQL 8 and newer"),
+    "haproxy-backend": Template("deploy/haproxy/backend.cfg", "HAProxy configuration for a Galera or Group Replication backend"),
+    "haproxy-check-writer": Template("deploy/haproxy/check-writer", "check script for haproxy-backend"),
+    "keepalived": Template("deploy/keepalived/keepalived.conf", "keepalived configuration for a virtual IP address on the master"),
+    "keepalived-check": Template("deploy/keepalived/may-hold-address", "check script for keepalived"),
+    "mariadb-rebuild": Template("deploy/mariadb-rebuild", "script for RebuildProcesses that rebuilds a MariaDB server"),
+    "apply-missing-binlogs": Template("deploy/hooks/apply-missing-binlogs", "hook for PreFailoverProcesses that applies a dead master's binary logs"),
+}
+
+
+def run(words: Sequence[str]) -> int:
+    parser = argparse.ArgumentParser(
+        prog=_PROGRAM, description="Print a deployment file, such as a systemd unit or the alert rules."
+    )
+    parser.add_argument("name", nargs="?", metavar="NAME", help="the template; omit it to list all")
+    name = parser.parse_args(words).name
+    if name is not None and name not in TEMPLATES:
+        similar = difflib.get_close_matches(name, TEMPLATES, n=1)
+        advice = f"did you mean {similar[0]}?" if similar else f"`{_PROGRAM}` lists the names"
+        print(f"{_PROGRAM}: unknown template {name!r}; {advice}", file=sys.stderr)
+        return 2
+    try:
+        # Bytes keep the output independent of the locale.
+        content = _listing().encode() if name is None else (_ROOT / TEMPLATES[name].path).read_bytes()
+        sys.stdout.buffer.write(content)
+        sys.stdout.buffer.flush()
+    except OSError as error:
+        discard_output()
+        if not isinstance(error, BrokenPipeError):
+            print(f"{_PROGRAM}: {error}", file=sys.stderr)
+        return 1
+    return 0
+
+
+def _listing() -> str:
+    width = max(map(len, TEMPLATES))
+    return "".join(f"{name:{width}}  {template.description}\n" for name, template in TEMPLATES.items())
