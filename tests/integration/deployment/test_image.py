@@ -50,6 +50,8 @@ def test_the_image_has_what_hooks_and_operators_expect():
     script = "type ssh curl jq sed /opt/orchestray/apply-missing-binlogs /usr/local/orchestrator/orchestrator"
     docker("run", "--entrypoint", "bash", "orchestray", "-c", script)
     assert docker("run", "orchestray", "--version").stdout.startswith(f"orchestray {RELEASE}+")
+    manifests = (ROOT / "deploy/kubernetes/orchestray.yaml").read_text()
+    assert docker("run", "orchestray", "template", "kubernetes").stdout == manifests
 
 
 def test_compose_nodes_accept_servers_from_the_host_and_replace_a_master(host, server_binary):

@@ -34,6 +34,11 @@ _SOURCES = (
     "orchestray",
     "deploy",
 )
+_LEAVE_ONLY_A_WHEEL = f"""
+    python3 -m venv builder && builder/bin/pip wheel --no-deps .
+    rm -r builder {" ".join(_SOURCES)}
+"""
+_TEMPLATE = "/opt/orchestray/bin/orchestray template"
 _PAGE = "deploy/install.md"
 INSTALL, CONFIGURATION, WRITE_SECRETS, START = documented_blocks(_PAGE, "Install a node")[:4]
 
@@ -84,6 +89,7 @@ def host():
         docker("run", "--detach", "--name=sources", "--workdir=/src", BASE_IMAGE, "sleep", "infinity")
         for source in _SOURCES:
             docker("cp", ROOT / source, "sources:/src")
+        docker("exec", "sources", "sh", "-ec", _LEAVE_ONLY_A_WHEEL, seconds=120)
         docker("exec", "sources", "sh", "-ec", INSTALL, seconds=120)
         docker("commit", "sources", "installed", seconds=120)
         yield namespace
@@ -136,7 +142,7 @@ def test_the_unit_survives_a_reload_a_killed_actor_a_crash_and_a_reboot_and_then
 def test_a_bad_configuration_fails_the_start_and_a_missing_leader_does_not():
     machine = Machine()
     machine.configure(InstancePollSeconds="5")
-    machine.sh("cp deploy/systemd/orchestray.service /etc/systemd/system")
+    machine.sh(f"{_TEMPLATE} systemd >/etc/systemd/system/orchestray.service")
     assert not machine.succeeds("systemctl start orchestray")
     machine.until("journalctl -u orchestray | grep InstancePollSeconds")
     machine.configure()
@@ -147,7 +153,8 @@ def test_a_bad_configuration_fails_the_start_and_a_missing_leader_does_not():
     machine.configure(
         RaftEnabled=True, RaftDataDir="/var/lib/orchestray/raft", RaftBind=members[0], RaftNodes=members
     )
-    machine.sh("install -D -t /etc/systemd/system/orchestray.service.d deploy/systemd/hardening.conf")
+    drop_ins = "/etc/systemd/system/orchestray.service.d"
+    machine.sh(f"mkdir -p {drop_ins} && {_TEMPLATE} systemd-hardening >{drop_ins}/hardening.conf")
     machine.sh(f"systemctl daemon-reload && systemctl start orchestray && {get('health/live')}")
     assert not machine.succeeds(get("health/leader"))
     assert machine.property("NoNewPrivileges") == "yes"
