@@ -1,6 +1,6 @@
 """``orchestray template [NAME]``: prints a deployment file, so that an installation needs no checkout.
 
-This module may import only the standard library: ``constraints`` is printed before pip installs anything else.
+This module must not import a dependency: ``constraints`` is printed before pip installs them.
 """
 
 from __future__ import annotations
@@ -29,22 +29,42 @@ class Template(NamedTuple):
 TEMPLATES = {
     "constraints": Template("constraints.txt", "the tested versions of all dependencies, for pip install -c"),
     "systemd": Template("deploy/systemd/orchestray.service", "systemd unit of a node"),
-    "systemd-hardening": Template("deploy/systemd/hardening.conf", "stricter settings for that unit, if no hook needs sudo"),
-    "systemd-head": Template("deploy/systemd/orchestray-head.service", "systemd unit of the head of a Ray cluster"),
+    "systemd-hardening": Template(
+        "deploy/systemd/hardening.conf", "stricter settings for that unit, if no hook needs sudo"
+    ),
+    "systemd-head": Template(
+        "deploy/systemd/orchestray-head.service", "systemd unit of the head of a Ray cluster"
+    ),
     "systemd-worker": Template("deploy/systemd/orchestray-worker.service", "systemd unit of a Ray worker"),
     "ray-env": Template("deploy/systemd/ray.env", "Ray's settings for the head and the workers"),
     "kubernetes": Template("deploy/kubernetes/orchestray.yaml", "Kubernetes manifests for three raft nodes"),
-    "kubernetes-maintenance": Template("deploy/kubernetes/maintenance.yaml", "pod for restoring a store or recovering raft"),
+    "kubernetes-maintenance": Template(
+        "deploy/kubernetes/maintenance.yaml", "pod for restoring a store or recovering raft"
+    ),
     "alerts": Template("deploy/prometheus/orchestray.rules.yml", "Prometheus alert rules"),
     "dashboard": Template("deploy/grafana/orchestray.json", "Grafana dashboard"),
-    "haproxy": Template("deploy/haproxy/routing.cfg", "HAProxy configuration that routes clients to the master and the readers"),
-    "haproxy-mysql-check": Template("deploy/haproxy/mysql-check.cfg", "HAProxy health check that logs in to MySQL 8 and newer"),
-    "haproxy-backend": Template("deploy/haproxy/backend.cfg", "HAProxy configuration for a Galera or Group Replication backend"),
+    "haproxy": Template(
+        "deploy/haproxy/routing.cfg",
+        "HAProxy configuration that routes clients to the master and the readers",
+    ),
+    "haproxy-mysql-check": Template(
+        "deploy/haproxy/mysql-check.cfg", "HAProxy health check that logs in to MySQL 8 and newer"
+    ),
+    "haproxy-backend": Template(
+        "deploy/haproxy/backend.cfg", "HAProxy configuration for a Galera or Group Replication backend"
+    ),
     "haproxy-check-writer": Template("deploy/haproxy/check-writer", "check script for haproxy-backend"),
-    "keepalived": Template("deploy/keepalived/keepalived.conf", "keepalived configuration for a virtual IP address on the master"),
+    "keepalived": Template(
+        "deploy/keepalived/keepalived.conf", "keepalived configuration for a virtual IP address on the master"
+    ),
     "keepalived-check": Template("deploy/keepalived/may-hold-address", "check script for keepalived"),
-    "mariadb-rebuild": Template("deploy/mariadb-rebuild", "script for RebuildProcesses that rebuilds a MariaDB server"),
-    "apply-missing-binlogs": Template("deploy/hooks/apply-missing-binlogs", "hook for PreFailoverProcesses that applies a dead master's binary logs"),
+    "mariadb-rebuild": Template(
+        "deploy/mariadb-rebuild", "script for RebuildProcesses that rebuilds a MariaDB server"
+    ),
+    "apply-missing-binlogs": Template(
+        "deploy/hooks/apply-missing-binlogs",
+        "hook for PreFailoverProcesses that applies a dead master's binary logs",
+    ),
 }
 
 

@@ -3,7 +3,7 @@
 *This node's member name.* orchestrator resolves names, so ``RaftBind`` may be an IP address while
 ``RaftNodes`` has host names. In orchestray, a member's name is its entry in ``RaftNodes``. The entry is found
 by host name, allowing more or fewer domain labels (``orc-0.ns`` and ``orc-0.ns.svc``), or else by address.
-If ``RaftBind`` is ``0.0.0.0`` or ``[::]``, the local host name is used, so that all members can share one file.
+If ``RaftBind`` is a wildcard address, the local host name is used, so that all members can share one file.
 
 *The secret.* orchestrator's members do not authenticate each other. Without ``RaftSecret`` or TLS, the secret
 is derived from the topology account, which every member has and which already grants more than raft access.

@@ -1,4 +1,4 @@
-"""The wheel, installed next to another program whose packages have the same names as orchestray's."""
+"""The wheel, alone or next to another program whose packages have the same names as orchestray's."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from api.cli.template import TEMPLATES
 from tests.integration.conftest import MakeNode
 from tests.support.folders import short_directory
 from tests.support.nodes.node import http_get
@@ -113,3 +114,33 @@ except binaries.BinaryNotFoundError as error:
     print(error)
 """
     assert "install-mysql: apt-get is missing" in _python(installed, "-c", program)
+
+
+@pytest.mark.parametrize("source", ["checkout", "sdist", "the image's files"])
+def test_the_wheel_prints_every_template_before_its_dependencies_are_installed(
+    source: str, tmp_path: Path
+) -> None:
+    project = ROOT
+    if source == "sdist":
+        build = [sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path]
+        subprocess.run(build, cwd=ROOT, capture_output=True, timeout=100, check=True)
+        (project,) = tmp_path.glob("orchestray-*.tar.gz")
+    elif source == "the image's files":
+        project = _copy_as_the_dockerfile_does(tmp_path / "src")
+    _pip("wheel", "--no-build-isolation", "--no-index", "--wheel-dir", tmp_path, project)
+    home = tmp_path / "venv"
+    venv.create(home, symlinks=True)
+    _pip("--python", home, "install", "--no-index", *tmp_path.glob("orchestray-*.whl"))
+    for name, template in TEMPLATES.items():
+        printed = _python(home, str(home / "bin" / "orchestray"), "template", name)
+        assert printed == (ROOT / template.path).read_text(), name
+
+
+def _copy_as_the_dockerfile_does(folder: Path) -> Path:
+    """Fill the folder with the files from which the image's first stage builds the wheel."""
+    folder.mkdir()
+    (folder / "README.md").touch()
+    _, build_stage, _ = (ROOT / "Dockerfile").read_text().split("\nFROM ")
+    for source in (line.split()[1] for line in build_stage.splitlines() if line.startswith("COPY ")):
+        (shutil.copytree if (ROOT / source).is_dir() else shutil.copy)(ROOT / source, folder / source)
+    return folder

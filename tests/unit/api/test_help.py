@@ -39,6 +39,7 @@ def test_a_typo_gets_a_suggestion(capsys, words: list[str], meant: str) -> None:
     [
         ("-c begin-d", "begin-downtime"),
         ("check --j", "--json"),
+        ("template maria", "mariadb-rebuild"),
         ("sandbox re", "restart"),
         ("sandbox up --self", "--self-healing"),
     ],

@@ -13,6 +13,7 @@ from services.leadership.consensus.messages import Message, TimeoutNow
 from services.leadership.raft import listener
 from services.leadership.raft.config import Address, RaftConfig
 from tests.support.hosts.certificates import Authority
+from tests.support.hosts.ipv6 import needs_ipv6
 from tests.support.waiting import wait_until_async
 from tests.unit.leadership.raft.helpers import make_peers
 
@@ -73,3 +74,31 @@ async def test_idle_unauthenticated_connections_do_not_lock_a_member_out_for_lon
             writer.close()
         for member in peers:
             await member.stop()
+
+
+@needs_ipv6
+async def test_the_ipv6_wildcard_accepts_both_families_and_reports_plain_addresses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listener, "HANDSHAKE_SECONDS", 0.1)
+    port, hosts = free_port(), ("127.0.0.1", "::1")
+    config = RaftConfig(
+        node_id="a",
+        members={"a": Address("127.0.0.1", port)},
+        bind=Address("::", port),
+        file=tmp_path / "a",
+        secret="a secret of the test, long enough",
+    )
+    member = make_peers(config, lambda *_: None)
+    await member.start()
+    try:
+        for host in hosts:
+            reader, writer = await asyncio.open_connection(host, port)
+            await asyncio.wait_for(_wait_until_closed(reader), 20)
+            writer.close()
+        await wait_until_async(lambda: len(member.refused) == 2, 5, "both are reported")
+        assert member.refused == tuple(
+            f"refused a raft connection from {host}: the peer did not authenticate in time" for host in hosts
+        )
+    finally:
+        await member.stop()

@@ -1,0 +1,20 @@
+"""Skips a test on a host whose loopback interface has no IPv6 address."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+__all__ = ["needs_ipv6"]
+
+
+def _has_ipv6() -> bool:
+    try:
+        with socket.create_server(("::1", 0), family=socket.AF_INET6):
+            return True
+    except OSError:
+        return False
+
+
+needs_ipv6 = pytest.mark.skipif(not _has_ipv6(), reason="this host has no IPv6 loopback address")

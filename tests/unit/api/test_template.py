@@ -1,0 +1,96 @@
+"""Tests ``orchestray template``, and the HAProxy files that it prints."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from api.cli.main import main
+from api.cli.template import TEMPLATES
+from tests.support.nodes.node import ORCHESTRAY
+from tests.support.outside.documented_haproxy import documented_section
+from tests.support.paths import ROOT
+
+_HAPROXY = ROOT / "deploy" / "haproxy"
+
+
+def test_every_deployment_file_is_listed_and_printed_unchanged(capsysbinary) -> None:
+    """The files of compose.yaml are left out, because it builds the image from a checkout."""
+    assert main(["template"]) == 0
+    printed = []
+    for line in capsysbinary.readouterr().out.decode().splitlines():
+        name, _description = line.split(maxsplit=1)
+        assert main(["template", name]) == 0
+        printed.append(capsysbinary.readouterr().out)
+    files = [file for file in ROOT.glob("deploy/**/*") if file.is_file() and file.parent.name != "docker"]
+    assert sorted(printed) == sorted(file.read_bytes() for file in (*files, ROOT / "constraints.txt"))
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [("alert", "did you mean alerts?"), ("../README.md", "`orchestray template` lists the names")],
+)
+def test_an_unknown_name_is_a_usage_error(capsys, name: str, advice: str) -> None:
+    assert main(["template", name]) == 2
+    assert capsys.readouterr() == ("", f"orchestray template: unknown template {name!r}; {advice}\n")
+
+
+def test_a_full_disk_is_reported_and_a_closed_pipe_is_not() -> None:
+    reading, writing = os.pipe()
+    os.close(reading)
+    full = "orchestray template: [Errno 28] No space left on device\n"
+    for target, message in ((writing, ""), ("/dev/full", full)):
+        with open(target, "wb") as output:  # noqa: PTH123
+            command = [ORCHESTRAY, "template", "systemd"]
+            done = subprocess.run(
+                command, stdout=output, stderr=subprocess.PIPE, text=True, timeout=30, check=False
+            )
+        assert (done.returncode, done.stderr) == (1, message)
+
+
+def test_the_manual_and_the_headers_name_only_existing_templates() -> None:
+    files = [*ROOT.glob("docs/**/*.md"), *(ROOT / template.path for template in TEMPLATES.values())]
+    text = "\n".join(file.read_text(encoding="utf-8") for file in files)
+    assert set(re.findall(r"orchestray template ([a-z][a-z-]*)", text)) == set(TEMPLATES)
+
+
+def test_the_haproxy_template_has_the_listeners_of_the_manual() -> None:
+    """The template has IP addresses, because HAProxy rejects a host name that does not resolve."""
+
+    def without_hosts(section: str) -> str:
+        return re.sub(r"(?m)^( +server \S+ )[^ :]+", r"\1", section)
+
+    sections = re.findall(r"(?m)^listen .*\n(?: .*\n)+", (_HAPROXY / "routing.cfg").read_text())
+    documented = map(documented_section, ("orders-writer", "orders-readers", "acting-agent"))
+    assert list(map(without_hosts, sections)) == list(map(without_hosts, documented))
+
+
+def _haproxy_complaints(*files: Path) -> str:
+    """Return the output of HAProxy's configuration check if it has an error or a warning."""
+    program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
+    if program is None:
+        pytest.skip("there is no haproxy on PATH (Debian: haproxy)")
+    command = [program, "-c", *(word for file in files for word in ("-f", file))]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    return done.stdout + done.stderr if done.returncode or "WARNING" in done.stderr else ""
+
+
+def test_haproxy_accepts_the_template_alone_and_after_defaults_for_http(tmp_path: Path) -> None:
+    assert _haproxy_complaints(_HAPROXY / "routing.cfg") == ""
+    existing = tmp_path / "haproxy.cfg"
+    existing.write_text("defaults\n    mode http\n    option httplog\n")
+    assert _haproxy_complaints(existing, _HAPROXY / "routing.cfg") == ""
+
+
+def test_only_a_listener_that_asks_for_the_mysql_check_inherits_it(tmp_path: Path) -> None:
+    """HAProxy warns if the agent's listener, which has an HTTP check, inherits it."""
+    listeners = tmp_path / "haproxy.cfg"
+    text = (_HAPROXY / "routing.cfg").read_text()
+    text = text[text.index("\nlisten ") :].replace("orders-readers", "orders-readers from mysql-check")
+    listeners.write_text(text)
+    assert _haproxy_complaints(_HAPROXY / "mysql-check.cfg", listeners) == ""
