@@ -88,9 +88,11 @@ def test_haproxy_accepts_the_template_alone_and_after_defaults_for_http(tmp_path
 
 
 def test_only_a_listener_that_asks_for_the_mysql_check_inherits_it(tmp_path: Path) -> None:
-    """HAProxy warns if the agent's listener, which has an HTTP check, inherits it."""
+    """HAProxy 3.2 warns if the agent's listener inherits it. In 2.6 only inherited timeouts reveal that."""
     listeners = tmp_path / "haproxy.cfg"
     text = (_HAPROXY / "routing.cfg").read_text()
     text = text[text.index("\nlisten ") :].replace("orders-readers", "orders-readers from mysql-check")
     listeners.write_text(text)
     assert _haproxy_complaints(_HAPROXY / "mysql-check.cfg", listeners) == ""
+    listeners.write_text("listen bare\n    bind 127.0.0.1:3310\n    mode tcp\n")
+    assert "missing timeouts" in _haproxy_complaints(_HAPROXY / "mysql-check.cfg", listeners)
