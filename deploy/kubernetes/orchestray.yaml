@@ -1,4 +1,6 @@
-# Three raft nodes in one namespace: kubectl apply -n NAMESPACE -f orchestray.yaml
+# Three raft nodes in one namespace:
+#   orchestray template kubernetes >orchestray.yaml     # then set the image and DiscoverySeeds
+#   kubectl apply -n NAMESPACE -f orchestray.yaml
 #
 # First create the secret, with your own values:
 #   kubectl create secret generic orchestray -n NAMESPACE \
@@ -14,13 +16,13 @@ data:
     {
       "BackendDB": "sqlite",
       "SQLite3DataFile": "/var/lib/orchestray/orchestray.db",
-      "ListenAddress": "0.0.0.0:3000",
+      "ListenAddress": ":3000",
       "AuthenticationMethod": "basic",
       "HTTPAuthUser": "dba",
       "HTTPAuthPassword": "${ORCHESTRAY_API_PASSWORD}",
       "RaftEnabled": true,
       "RaftDataDir": "/var/lib/orchestray/raft",
-      "RaftBind": "0.0.0.0",
+      "RaftBind": "[::]",
       "RaftNodes": ["orchestray-0.orchestray-nodes", "orchestray-1.orchestray-nodes", "orchestray-2.orchestray-nodes"],
       "RaftSecret": "${ORCHESTRAY_RAFT_SECRET}",
       "MySQLTopologyUser": "orchestray",
@@ -43,14 +45,14 @@ spec:
     - { name: http, port: 3000 }
     - { name: raft, port: 10008 }
 ---
-# Every node serves reads, and forwards changes to the leader
+# Every node serves reads, and forwards changes to the leader. Without a majority no pod is ready: read through
+# orchestray-nodes. publishNotReadyAddresses would also send clients to the pod of a lost host.
 apiVersion: v1
 kind: Service
 metadata:
   name: orchestray
   labels: { app.kubernetes.io/name: orchestray }
 spec:
-  publishNotReadyAddresses: true # without a majority no pod is ready, but all still serve reads and the page
   selector: { app.kubernetes.io/name: orchestray }
   ports:
     - { name: http, port: 3000 }
@@ -90,6 +92,10 @@ spec:
   replicas: 3
   minReadySeconds: 15 # a member is reported ready for its first 5 s, before an election can have ended
   podManagementPolicy: Parallel # raft needs all pods for its first start
+  # A rolling update of parallel pods deletes one even while another is down, which loses the majority
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # lets `kubectl apply` remove the default from an existing StatefulSet
   selector:
     matchLabels: { app.kubernetes.io/name: orchestray }
   template:

@@ -20,6 +20,7 @@ from packaging.utils import canonicalize_name
 from actors import ray_versions
 from actors.processes import dashboard
 from services.config import load
+from services.host.ports import free_port
 from services.version import RELEASE
 from tests.support.hosts.units import UNITS, Unit, environment_of
 from tests.support.paths import ROOT
@@ -156,8 +157,32 @@ def test_files_copied_into_the_image_exist_and_match_dockerignore() -> None:
     copied = [words[1] for line in text.splitlines() if (words := line.split())[:1] == ["COPY"]]
     sources = {source for source in copied if not source.startswith("--")}
     kept = {line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line.startswith("!")}
-    assert sources == kept >= {"pyproject.toml", "constraints.txt", "actors", "api", "orchestray", "services"}
+    packaged = {"pyproject.toml", "constraints.txt", "actors", "api", "deploy", "orchestray", "services"}
+    assert {source.partition("/")[0] for source in sources} == kept
+    assert sources >= packaged
     assert all((ROOT / source).exists() for source in sources)
+
+
+def test_the_keepalived_check_is_installed_where_selinux_lets_it_connect() -> None:
+    text = (ROOT / "deploy/keepalived/keepalived.conf").read_text()
+    (script,) = re.findall(r'(?m)^ *script "(\S+)', text)
+    assert Path(script).parent == Path("/usr/libexec/keepalived")
+    assert f"/dev/stdin {script}\n" in (ROOT / "docs/deploy/routing.md").read_text()
+
+
+@pytest.mark.parametrize("is_beside", [False, True])
+def test_the_keepalived_check_finds_its_account(is_beside: bool, tmp_path: Path) -> None:
+    script = shutil.copy(ROOT / "deploy/keepalived/may-hold-address", tmp_path)
+    for name, body in {"ip": "echo held", "mysql": f'echo "$1" >{tmp_path}/option; echo 0'}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{body}\n")
+        (tmp_path / name).chmod(0o755)
+    account = tmp_path / "client.cnf" if is_beside else Path("/etc/keepalived/client.cnf")
+    if is_beside:
+        account.touch()
+    no_leader = f"127.0.0.1:{free_port()}"
+    command = [script, "db1:3306", "orders", "127.0.0.1", no_leader]
+    subprocess.run(command, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, timeout=30, check=True)
+    assert (tmp_path / "option").read_text() == f"--defaults-file={account}\n"
 
 
 def _manifests() -> list[dict[str, Any]]:
@@ -191,6 +216,22 @@ def test_the_constraints_pin_each_dependency_once_and_a_ray_with_the_fast_start(
 def test_kubernetes_accepts_the_manifests() -> None:
     for manifest in _manifests():
         kubernetes_validate.validate(manifest, "1.31", strict=True)
+
+
+def test_only_the_service_of_the_members_includes_unready_pods() -> None:
+    """Kubernetes also counts the pod of a lost host as unready, and clients must not be sent there."""
+    includes_unready = {
+        manifest["metadata"]["name"]: manifest["spec"].get("publishNotReadyAddresses", False)
+        for manifest in _manifests()
+        if manifest["kind"] == "Service"
+    }
+    assert includes_unready == {"orchestray-nodes": True, "orchestray": False}
+
+
+def test_kubernetes_does_not_roll_the_pods_by_itself() -> None:
+    """With parallel pods, a rolling update ignores that another member is down (kubernetes#96218)."""
+    (spec,) = [manifest["spec"] for manifest in _manifests() if manifest["kind"] == "StatefulSet"]
+    assert spec["updateStrategy"]["type"] == "OnDelete"
 
 
 @pytest.mark.parametrize("pod", ["orchestray-0", "orchestray-2"])
