@@ -10,6 +10,7 @@ from prometheus_client.metrics_core import Metric
 from api.exposition.families import gauge, gauges
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.catalog import Consequence
+from services.analysis.families import is_newcomer
 from services.config import Settings
 from services.model.instance import CheckOutcome
 from services.model.topology.tree import Topology
@@ -100,7 +101,8 @@ def _writable_metric(lines: Collection[ClusterLine], labels: Mapping[str, str]) 
     writable: dict[str, float] = {}
     for line in lines:
         label, master = labels[line.cluster.name], line.master
-        if master is None or not (master.is_standby and master.is_last_check_valid):
+        is_standby = master is not None and master.is_standby and master.is_last_check_valid
+        if not is_standby and not is_newcomer(line.servers):
             writable[label] = max(writable.get(label, 0.0), _takes_writes(line))
     help_text = "1 while applications can commit on the master. A working standby cluster has no value."
     return gauges("orchestray_cluster_writable", help_text, "cluster", writable)

@@ -6,17 +6,17 @@ their own, but they are judged with the cluster that they belong to.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from services.cluster_record.lost_data import is_recorded_server, is_second_writer
-from services.cluster_record.record import Member, Role
+from services.cluster_record.record import Member, Role, WriteState
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["Family", "families_of"]
+__all__ = ["Family", "families_of", "is_newcomer"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +38,15 @@ class Family:
             return topology.instances_of(self.cluster)
         servers = (server for tree in self.trees for server in topology.instances_of(tree))
         return tuple(sorted(servers, key=lambda server: server.key))
+
+
+def is_newcomer(servers: Sequence[Instance]) -> bool:
+    """Return whether a cluster is just one server that is being added, or an empty one that awaits that."""
+    if len(servers) != 1:
+        return False
+    (server,) = servers
+    is_unused = not server.executed and server.cluster_record.writes is not WriteState.WRITABLE
+    return server.downtime_reason == REBUILDING or (server.read_only and is_unused and not server.in_group)
 
 
 def families_of(topology: Topology) -> tuple[Family, ...]:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from services.analysis.catalog import CATALOG, Consequence, Severity
 from services.analysis.codes import AnalysisCode
-from services.analysis.families import Family
+from services.analysis.families import Family, is_newcomer
 from services.analysis.finding import Finding, from_message, split_message
 from services.analysis.master_findings import detached_findings, writer_findings
 from services.analysis.outlook_findings import NO_PROSPECT, Prospect, held_back_findings, successor_findings
@@ -92,6 +92,8 @@ def judge(
             found += writer_findings(family, master, servers, topology)
         if master.is_last_check_valid and not is_offline(master):
             found += (*successor_findings(master, servers, prospect), *held_back_findings(master, prospect))
+    if is_newcomer(servers):  # no application expects it to take writes
+        found = [finding for finding in found if finding.severity is not Severity.CRITICAL]
     kept = _without_redundant(found, master, servers)
     return Verdict(tuple(work.unexplained(kept, master, servers)))
 

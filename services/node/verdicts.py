@@ -59,6 +59,10 @@ def verdict_of(
 ) -> Verdict:
     """Judge a cluster. The commands in the result have not been checked yet."""
     runs = running.get(family.cluster.id, [])
+    if len(family.cluster.instance_keys) == 1:  # a new server's rebuild belongs to the cluster that it joins
+        elsewhere = (run for others in running.values() for run in others if run.recovery_type == OPERATION)
+        own = family.cluster.master_key
+        runs = [*runs, *(run for run in elsewhere if run.analysis_entry.analyzed_instance_key == own)]
     work = PlannedWork(
         is_switching=any(run.recovery_type not in (OPERATION, NOT_MASTER_RECOVERY) for run in runs),
         subjects=frozenset(

@@ -41,8 +41,9 @@ def agent_check_response(
     except InvalidInstanceKeyError:
         raise AgentRequestError(f"invalid server address in the request: {_USAGE}") from None
     cluster = topology.cluster_of(key)
-    if cluster is None and readers.get(key) == RETIRED_READER:
-        return "down #retired"  # without a reply, a restarted HAProxy would route reads to it
+    if cluster is None and key in readers:  # retired, or forgotten a moment ago
+        # Without a reply, a restarted HAProxy would route reads to it.
+        return "down #retired" if readers[key] == RETIRED_READER else ""
     if cluster is None:
         raise AgentRequestError(f"unknown server {key}: use the name shown by `orchestray -c all-instances`")
     named = next(

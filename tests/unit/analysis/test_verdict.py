@@ -272,3 +272,13 @@ async def test_lossy_semi_sync_is_logged_until_it_is_fixed(monkeypatch):
     log = Log(*trio(**ACKS))
     assert await log.sees() == [f"{Code.SEMI_SYNC_NOT_LOSSLESS}: {M}"]
     assert (await log.sees(replica(R2, M)))[1:] == [f"{M}: {Code.SEMI_SYNC_NOT_LOSSLESS} has ended"]
+
+
+def test_a_server_that_is_being_added_raises_nothing_until_its_rebuild_fails():
+    empty = master(M, read_only=True, executed_gtid_set="")
+    assert not verdict(empty)
+    copying = replace(empty, is_downtimed=True, downtime_reason="rebuild-incomplete", **DOWN)
+    rebuild = running("rebuild", M)
+    elsewhere = replace(rebuild, analysis_entry=replace(rebuild.analysis_entry, cluster_id="other/1"))
+    assert not verdict(copying, recoveries=(elsewhere,))
+    assert codes(verdict(copying)) == [(Code.LOST_REPLICA, M)]
