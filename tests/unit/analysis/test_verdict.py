@@ -278,7 +278,7 @@ def test_a_server_that_is_being_added_raises_nothing_until_its_rebuild_fails():
     empty = master(M, read_only=True, executed_gtid_set="")
     assert not verdict(empty)
     copying = replace(empty, is_downtimed=True, downtime_reason="rebuild-incomplete", **DOWN)
-    rebuild = running("rebuild", M)
+    (rebuild,) = running("rebuild", M)
     elsewhere = replace(rebuild, analysis_entry=replace(rebuild.analysis_entry, cluster_id="other/1"))
     assert not verdict(copying, recoveries=(elsewhere,))
     assert codes(verdict(copying)) == [(Code.LOST_REPLICA, M)]
