@@ -37,6 +37,7 @@ from services.planning.operations.retirement import RETIRE
 from services.planning.operations.routine_checks import why_unsupported
 from services.planning.operations.takeover import ACCEPT_LOSS, END_TRANSACTIONS
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
+from services.planning.rejoin.rewind import REWIND
 from services.planning.step_kinds import MOVING
 from services.policies.polling import login
 from services.views.overview import build_short_names
@@ -267,6 +268,26 @@ async def rebuild(call: ToCall) -> Response:
         by=call.owner,
     )
     return await _run_operation(call, request, _rebuild_reply)
+
+
+def _rewind_reply(call: Call, request: OperationRequest, result: OperationResult) -> Response:
+    assert result.recovery is not None
+    uid, caveat = result.recovery.uid, f", although {result.plan.warning}" if result.plan.warning else ""
+    return call.ok(f"rewinding {request.key}{caveat}; progress: orchestray -c operation --uid {uid}", uid)
+
+
+@route(
+    changes,
+    f"{REWIND}/{_ONE}",
+    reply=Enveloped(Union[str, Plan]),  # noqa: UP007
+    query={**_DRY_RUN, "confirm": Parameter("true: undo the transactions, and delete the binary logs")},
+)
+async def rewind(call: ToCall, host: str, port: str) -> Response:
+    """Start undoing an old master's extra transactions and rejoining it, and return the operation's UID."""
+    request = OperationRequest(
+        name=REWIND, key=call.key(host, port), force=call.flag("confirm"), by=call.owner
+    )
+    return await _run_operation(call, request, _rewind_reply)
 
 
 def _cluster_to_join(call: Call, donor: InstanceKey) -> Cluster | None:

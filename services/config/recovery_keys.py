@@ -170,6 +170,13 @@ class RecoveryKeys(TopologyKeys):
         "transactions; `rebuild` also replaces their data if the delete gate allows it",
         own=True,
     )
+    RejoinByRewind: bool = key(
+        FLAG,
+        False,
+        "with `RejoinPolicy` `auto` or `rebuild`, undo the extra transactions of a crashed master instead of "
+        "copying its data, if the delete gate allows it; this needs more grants",
+        own=True,
+    )
     DurabilityPolicy: str = key(
         Choice("unmanaged", "lossless", "cross-zone"),
         "unmanaged",

@@ -15,6 +15,7 @@ from services.cluster_record.reused_gtids import orphaned_transactions, purged_o
 from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
 from services.healing.lost_servers import Loss, read_proof
 from services.host.times import seconds_until, utc_now
+from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -81,6 +82,7 @@ class Deletion:
     donor: InstanceKey = NO_KEY
     """The donor that was requested, if any."""
     accepts_loss: bool = False
+    is_rewind: bool = False
     loss: Loss | None = None
     """How the server was separated from its cluster."""
     has_begun: bool = False
@@ -95,6 +97,8 @@ class Evidence:
     files: tuple[str, ...] = ()
     uncloned: tuple[str, ...] | None = ()
     """The tables that the copy will leave empty, or None if they are unknown."""
+    start: BinlogCoordinates = NO_COORDINATES
+    """Where the first extra transaction begins in the server's own binary logs."""
 
 
 class Deletions:
@@ -179,7 +183,10 @@ class Deletions:
             pauses += manual_changes(target, master)
             if not has_only_relay_log:
                 pauses += special_replica_reasons(target)
-            if settings.RejoinPolicy != "rebuild":
+            is_rewinding = deletion.is_rewind and settings.RejoinPolicy == "auto"
+            if deletion.is_rewind and not settings.RejoinByRewind:
+                pauses.append("RejoinByRewind is false")
+            if settings.RejoinPolicy != "rebuild" and not is_rewinding:
                 pauses.append(f"RejoinPolicy is {settings.RejoinPolicy}")
         facts = DeleteFacts(
             is_automatic=deletion.is_automatic,
@@ -194,7 +201,9 @@ class Deletions:
             master_executed=facts.master_executed,
             extra=facts.extra,
             pauses=tuple(pauses),
-            running_rebuilds=0 if deletion.has_begun else await self._count_earlier_rebuilds(target.key),
+            running_rebuilds=0
+            if deletion.has_begun or deletion.is_rewind
+            else await self._count_earlier_rebuilds(target.key),
             max_rebuilds=settings.RebuildConcurrencyMax,
         )
 
@@ -291,7 +300,9 @@ class Deletions:
                 commit_groups=sum(log.dumped.commit_groups or 0 for log in logs) or None,
             )
             facts = replace(facts, saved=wanted, writes=writes)
-        return replace(evidence, facts=facts, files=tuple(str(part.path) for part in parts if part.path))
+        start = parts[0].dumped.start if len(parts) == 1 and parts[0].gtids == wanted else NO_COORDINATES
+        files = tuple(str(part.path) for part in parts if part.path)
+        return replace(evidence, facts=facts, files=files, start=start)
 
     async def _logs_of_clients(
         self,

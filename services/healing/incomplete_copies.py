@@ -7,13 +7,27 @@ from contextlib import suppress
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.registrations import InstanceTag
-from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, RETIRED, SKIPPED_TRANSACTION, TagTerm
+from services.model.tags import (
+    INCOMPLETE_COPY,
+    INCOMPLETE_REWIND,
+    NEEDS_ACCEPT_LOSS,
+    RETIRED,
+    SKIPPED_TRANSACTION,
+    TagTerm,
+)
 from services.mysql.catalog import read_emptied_tables
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.store.store import Store
 
-__all__ = ["clear_copying_tag", "mark_incomplete", "update_accept_loss_tag", "verify_copy"]
+__all__ = [
+    "clear_copying_tag",
+    "clear_rewinding_tags",
+    "mark_incomplete",
+    "mark_rewinding",
+    "update_accept_loss_tag",
+    "verify_copy",
+]
 
 _COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
 
@@ -23,6 +37,17 @@ async def mark_incomplete(store: Store, key: InstanceKey, uncloned: tuple[str, .
     value = _UNVERIFIED if uncloned is None else _EMPTY_TABLES if uncloned else _COPYING
     await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_COPY, value=value))
     await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=key)
+
+
+async def mark_rewinding(store: Store, key: InstanceKey) -> None:
+    """Earlier releases know only the first tag."""
+    await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_COPY, value=_COPYING))
+    await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_REWIND, value=""))
+
+
+async def clear_rewinding_tags(store: Store, key: InstanceKey) -> None:
+    for name in (INCOMPLETE_REWIND, INCOMPLETE_COPY):
+        await store.tags.remove(TagTerm(name), key=key)
 
 
 async def update_accept_loss_tag(store: Store, server: Instance, uncloned: tuple[str, ...] | None) -> None:
@@ -41,7 +66,7 @@ async def clear_copying_tag(store: Store, key: InstanceKey) -> None:
 
 async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone: bool) -> str:
     """Remove the tag if the copy is complete. Otherwise return a message for the operator."""
-    for name in (SKIPPED_TRANSACTION, RETIRED):
+    for name in (SKIPPED_TRANSACTION, RETIRED, INCOMPLETE_REWIND):
         await store.tags.remove(TagTerm(name), key=key)
     value = next((tag.value for tag in await store.tags.tags(key) if tag.name == INCOMPLETE_COPY), _COPYING)
     emptied: tuple[str, ...] | None = None if is_clone else ()

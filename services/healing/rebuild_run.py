@@ -44,11 +44,11 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions
 from services.recovery.downtimes import begin_downtime, end_downtime
 
-__all__ = ["REPEATABLE_KIND", "RebuildRun"]
+__all__ = ["APPROVED_KIND", "REPEATABLE_KIND", "RebuildRun"]
 
 REPEATABLE_KIND = "repeatable"
 """The kind of the journal entry that marks a rebuild that deleted nothing and was not vetoed or cancelled."""
-_APPROVED_KIND = "approved-deletion"
+APPROVED_KIND = "approved-deletion"
 _MAX_EVIDENCE_AGE_SECONDS = 2.0
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
@@ -120,7 +120,7 @@ class RebuildRun(Supervisor):
             return await self._fail_without_changes("it was interrupted before it changed any data")
         self._planner.plan = plans[-1]
         accepts_loss = self._step(StepKind.CHECK_REBUILD).options_as(CopyOptions).accepts_loss
-        approved = next((entry.detail for entry in entries if entry.kind == _APPROVED_KIND), "")
+        approved = next((entry.detail for entry in entries if entry.kind == APPROVED_KIND), "")
         self._planner.deletion = replace(
             self._planner.deletion, has_begun=True, accepts_loss=accepts_loss, approved=approved
         )
@@ -254,7 +254,7 @@ class RebuildRun(Supervisor):
         store, planner, key = self._runner.store, self._planner, self._planner.target
         if not self._has_begun:
             planner.deletion = replace(planner.deletion, approved=approval(evidence.facts))
-            entry = self._env.entry(_APPROVED_KIND, planner.deletion.approved, phase=JournalPhase.DONE)
+            entry = self._env.entry(APPROVED_KIND, planner.deletion.approved, phase=JournalPhase.DONE)
             await self._env.journal.write([entry])
             self.remarks += (f"its extra transactions are saved in {file}" for file in evidence.files)
             for text in (*self.remarks, *verdict.stated.values()):
@@ -270,8 +270,8 @@ class RebuildRun(Supervisor):
         planner.deletion = replace(planner.deletion, has_begun=True)
         await self._run_steps([self._step(StepKind.FORGET_SOURCE)])
 
-    async def _rejoin_cluster(self) -> None:
-        plan, done = self._planner.plan, self._step(StepKind.AWAIT_RESTART).number
+    async def _rejoin_cluster(self, *, after: StepKind = StepKind.AWAIT_RESTART) -> None:
+        plan, done = self._planner.plan, self._step(after).number
         steps = in_sequence(await self._planner.steps_after_copy(self._delay_seconds), done + 1)
         self._planner.plan = replace(plan, steps=(*plan.steps[:done], *steps))
         self._announce_plan()

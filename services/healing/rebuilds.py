@@ -22,11 +22,21 @@ from services.healing.durability_keeper import DurabilityKeeper
 from services.healing.incomplete_copies import clear_copying_tag, update_accept_loss_tag
 from services.healing.lost_servers import find_former_cluster, find_loss
 from services.healing.rebuild_planner import RebuildPlanner, cluster_id_of_lock_key, rebuild_lock_key
-from services.healing.rebuild_run import REPEATABLE_KIND, RebuildRun
+from services.healing.rebuild_run import APPROVED_KIND, REPEATABLE_KIND, RebuildRun
+from services.healing.rewind_planner import RewindPlanner
+from services.healing.rewind_run import COPY_APPROVED_KIND, RewindRun
 from services.host.times import utc_now
 from services.integrations.publish.hook_context import HookContext
+from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
+from services.model.records.recoveries import (
+    OPERATION,
+    AnalysisEntry,
+    AuditEntry,
+    JournalEntry,
+    JournalPhase,
+    Recovery,
+)
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import Mandate
@@ -39,6 +49,7 @@ from services.planning.operations.result import OperationResult
 from services.planning.plan import PLAN_CHANGED
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD, is_master_again, restart_alternative
 from services.planning.rejoin.rejoin import extra_transactions
+from services.planning.rejoin.rewind import REWIND
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RejoinOptions
 from services.recovery.coordinator import Coordinator
@@ -47,6 +58,10 @@ from services.recovery.downtimes import end_downtime
 __all__ = ["Rebuilds"]
 
 _POLL_SECONDS = 0.01
+_WHAT_IS_DELETED = {
+    REBUILD: "a rebuild deletes all data",
+    REWIND: "a rewind deletes transactions and all binary logs",
+}
 
 
 class Rebuilds:
@@ -58,17 +73,31 @@ class Rebuilds:
         coordinator.resumption.register(Driver.REBUILD, self._resume)
 
     async def is_running(self, key: InstanceKey) -> bool:
-        last = await self._runner.store.operations.latest(REBUILD, key)
-        return last is not None and last.is_running
+        """Return whether the server is being rebuilt or rewound."""
+        lasts = [await self._runner.store.operations.latest(name, key) for name in (REBUILD, REWIND)]
+        return any(last is not None and last.is_running for last in lasts)
 
-    async def is_repeatable(self, key: InstanceKey, since: str) -> bool:
+    async def is_repeatable(self, key: InstanceKey, since: str, name: str = REBUILD) -> bool:
         """Return False if a rebuild after ``since`` was vetoed or cancelled, or failed during its copy."""
-        last = await self._runner.store.operations.latest(REBUILD, key)
+        last = await self._runner.store.operations.latest(name, key)
         if last is None or last.is_successful or last.recovery_start_timestamp < since:
             return True
         return any(
             entry.kind == REPEATABLE_KIND for entry in await self._runner.store.journal.entries(last.uid)
         )
+
+    async def approval_of_failed_rewind(self, server: Instance) -> str:
+        """Return what a copy may delete after an automatic rewind has failed, or "" if none may start.
+
+        That is what the rewind was allowed to delete, and its own undo.
+        """
+        store, key = self._runner.store, server.key
+        rewind, copy = [await store.operations.latest(name, key) for name in (REWIND, REBUILD)]
+        if rewind is None or rewind.is_running or (copy is not None and copy.id > rewind.id):
+            return ""
+        entries = await store.journal.entries(rewind.uid)
+        details = {entry.kind: entry.detail for entry in entries}
+        return details.get(COPY_APPROVED_KIND, "") if requested_by(entries) == BY_POLICY else ""
 
     async def abandon(self, key: InstanceKey) -> None:
         """Remove the downtime and the tag that a failed rebuild left on a server that is the master again."""
@@ -90,15 +119,18 @@ class Rebuilds:
         *,
         dry_run: bool = False,
         is_automatic: bool = False,
+        approved: str = "",
     ) -> OperationResult:
-        """Start a rebuild in the background, and return once it is registered. Raises ChangeRefusedError.
+        """Start a rebuild or a rewind, and return once it is registered. Raises ChangeRefusedError.
 
         ``request.other`` is the optional donor. Either ``request.force`` or a plan id confirms the rebuild.
+        ``approved`` is what the delete gate allowed a rewind to delete, if this rebuild follows its failure.
         """
         key = request.key
         if await self.is_running(key):
             raise ChangeRefusedError(f"{key} is already being rebuilt: see `orchestray -c operations`")
         planner = await self._planner(request, is_automatic=is_automatic)
+        planner.deletion = replace(planner.deletion, has_begun=bool(approved), approved=approved)
         await planner.poll()
         master = planner.view.instance(planner.view.cluster.master_key)
         if master is not None and master.may_be_waiting_for_ack and request.force and not dry_run:
@@ -106,14 +138,18 @@ class Rebuilds:
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         unchecked = await self._check_prerequisites(planner, mandate)
-        can_save = await self._precheck_delete_gate(planner, unchecked, dry_run=dry_run)
+        can_save = False
+        if isinstance(planner, RewindPlanner):
+            await self._precheck_rewind(planner, is_confirmed=request.force and not dry_run)
+        else:
+            can_save = await self._precheck_delete_gate(planner, unchecked, dry_run=dry_run)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
             raise ChangeRefusedError(PLAN_CHANGED)
         if not request.force and not request.plan:
             raise ChangeRefusedError(
-                f"a rebuild deletes all data on {key}: review it with --dry-run, then add --confirm "
+                f"{_WHAT_IS_DELETED[request.name]} on {key}: review it with --dry-run, then add --confirm "
                 f"(?confirm=true){f'; note that {planner.plan.warning}' if planner.plan.warning else ''}"
             )
         if can_save and not is_automatic and not planner.deletion.accepts_loss:
@@ -123,6 +159,15 @@ class Rebuilds:
             await self.deletions.check_pauses(planner.deletion, planner.view)
             recovery = await _await_registration(self._runner.start(change, mandate))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
+
+    async def _precheck_rewind(self, planner: RewindPlanner, *, is_confirmed: bool) -> None:
+        """Check every condition now, so that a refusal reaches the caller, who can then choose a copy."""
+        evidence = await planner.examine(self.deletions, dry_run=not is_confirmed)
+        stated = tuple((await planner.decide(self.deletions, evidence)).stated.values())
+        directory = self._runner.settings_of(planner.view).saved_transactions_directory()
+        saving = f"these transactions are saved first, in {directory} on {self._runner.hostname}"
+        notes = (*planner.plan.notes, saving, *stated)
+        planner.plan = replace(planner.plan, notes=notes, warning="; ".join(stated))
 
     async def _precheck_delete_gate(self, planner: RebuildPlanner, warning: str, *, dry_run: bool) -> bool:
         """Run the delete gate early, add its warnings to the plan, and return whether the plan saves all."""
@@ -157,6 +202,7 @@ class Rebuilds:
         find = find_loss if is_automatic else find_former_cluster
         loss = await find(store, target) if target is not None else None
         former = loss.cluster_id if loss is not None else ""
+        last = last or await store.operations.latest(REWIND, key)
         if last is not None and target is not None and target.downtime_reason == REBUILDING:
             former = cluster_id_of_lock_key(last.analysis_entry.cluster_id)
         cluster_id = request.cluster_id or (
@@ -170,9 +216,10 @@ class Rebuilds:
             is_automatic=is_automatic,
             donor=request.other,
             accepts_loss=request.argument == ACCEPTS_LOSS,
+            is_rewind=request.name == REWIND,
             loss=loss,
         )
-        return RebuildPlanner(self._runner, deletion, is_former=former == cluster_id)
+        return _planner_for(self._runner, deletion, is_former=former == cluster_id)
 
     async def _check_prerequisites(self, planner: RebuildPlanner, mandate: Mandate) -> str:
         """Check the plugins, the grants and the replication account. Return a warning, or ""."""
@@ -180,7 +227,7 @@ class Rebuilds:
         env.sessions.register_instances(planner.view.instances)
         join = next(step for step in planner.plan.steps if step.kind is StepKind.REJOIN)
         try:
-            warning = await check_can_copy(planner.plan.steps[0], env)
+            warning = "" if planner.deletion.is_rewind else await check_can_copy(planner.plan.steps[0], env)
             channel = await copy_channel(join, env, join.options_as(RejoinOptions).template, planner.target)
             planner.account = channel.account
         except (StepFailedError, MySQLError) as error:
@@ -194,12 +241,24 @@ class Rebuilds:
     async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
         cluster_id, run.is_cancellable = cluster_id_of_lock_key(run.recovery.analysis_entry.cluster_id), True
         deletion = Deletion(
-            target=run.subject, cluster_id=cluster_id, is_automatic=requested_by(entries) == BY_POLICY
+            target=run.subject,
+            cluster_id=cluster_id,
+            is_automatic=requested_by(entries) == BY_POLICY,
+            is_rewind=run.recovery.type == REWIND,
         )
-        planner = RebuildPlanner(self._runner, deletion, is_former=True)
+        planner = _planner_for(self._runner, deletion, is_former=True)
         await load_former_channels(self._runner.store, run, cluster_id)
-        rebuild = RebuildRun(self._runner, run, planner, self.donors, self.deletions)
+        rebuild = self.run_for(run, planner)
         return _conclusion(self._runner, run, planner, await rebuild.resume(entries), rebuild.remarks)
+
+    def run_for(self, run: ChangeRun, planner: RebuildPlanner) -> RebuildRun:
+        if isinstance(planner, RewindPlanner):
+            return RewindRun(self._runner, run, planner, self.donors, self.deletions)
+        return RebuildRun(self._runner, run, planner, self.donors, self.deletions)
+
+
+def _planner_for(runner: ChangeRunner, deletion: Deletion, *, is_former: bool) -> RebuildPlanner:
+    return (RewindPlanner if deletion.is_rewind else RebuildPlanner)(runner, deletion, is_former=is_former)
 
 
 async def _await_registration(active: ActiveChange) -> Recovery:
@@ -222,13 +281,13 @@ def _conclusion(
 
 class _RebuildChange(Change):
     state = State.OPERATING
-    hooks_before = hooks_before(kind_of(REBUILD))
 
     def __init__(
         self, runner: ChangeRunner, planner: RebuildPlanner, rebuilds: Rebuilds, request: OperationRequest
     ) -> None:
         super().__init__(planner.view, request.key, str(request))
         self._runner, self._planner, self._rebuilds, self._by = runner, planner, rebuilds, request.by
+        self._name, self.hooks_before = request.name, hooks_before(kind_of(request.name))
 
     @property
     def cluster_ids(self) -> Sequence[str]:
@@ -240,14 +299,16 @@ class _RebuildChange(Change):
     async def confirm(self) -> Registration:
         entry = AnalysisEntry(
             analyzed_instance_key=self.subject,
-            analysis=REBUILD,
+            analysis=self._name,
             cluster_name=self.view.cluster.name,
             cluster_alias=self.view.cluster.alias,
             cluster_id=self.cluster_ids[0],
         )
-        return Registration(entry, REBUILD, OPERATION)
+        return Registration(entry, self._name, OPERATION)
 
-    def hook_facts(self, recovery: Recovery) -> HookContext:
+    def hook_facts(self, recovery: Recovery) -> HookContext | None:
+        if not self.hooks_before:
+            return None
         plan, view = self._planner.plan, self.view
         target, master = view.instance(self.subject), view.instance(view.cluster.master_key)
         assert target is not None and master is not None
@@ -268,9 +329,12 @@ class _RebuildChange(Change):
     async def begin(self, run: ChangeRun) -> None:
         plan, run.is_cancellable = self._planner.plan, True
         await self._runner.store.journal.write(request_entry(run.recovery, plan, self._by))
-        message = f"{self.title}, from {plan.successor}: {'; '.join(plan.notes)}"
+        if approved := self._planner.deletion.approved:
+            await run.env.journal.write([run.env.entry(APPROVED_KIND, approved, phase=JournalPhase.DONE)])
+        donor = f", from {plan.successor}" if plan.successor != NO_KEY else ""
+        message = f"{self.title}{donor}: {'; '.join(plan.notes)}"
         await self._runner.store.audit.add(
-            AuditEntry(at=utc_now(), type=REBUILD, instance=self.subject, message=message)
+            AuditEntry(at=utc_now(), type=self._name, instance=self.subject, message=message)
         )
         await run.journal.note(message)
         self._runner.observer.event("operation", message, self.subject, self.view.cluster.name)
@@ -280,9 +344,7 @@ class _RebuildChange(Change):
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         await load_former_channels(self._runner.store, run, self._planner.cluster_id)
-        rebuild = RebuildRun(
-            self._runner, run, self._planner, self._rebuilds.donors, self._rebuilds.deletions
-        )
+        rebuild = self._rebuilds.run_for(run, self._planner)
         return _conclusion(self._runner, run, self._planner, await rebuild.run(), rebuild.remarks)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:

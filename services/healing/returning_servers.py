@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -22,6 +23,7 @@ from services.healing.deletions import BY_POLICY, Deletion, RebuildPausedError, 
 from services.healing.failbacks import confirm_failback
 from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof, was_refetched
 from services.healing.rebuilds import Rebuilds
+from services.healing.rewind_planner import NotRewindableError
 from services.host.times import utc_now
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
@@ -46,6 +48,7 @@ from services.planning.rejoin.delete_evidence import manual_changes, special_rep
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.refetch import needs_refetch
 from services.planning.rejoin.rejoin import REJOIN, extra_transactions, stranded_replicas, without_relay_log
+from services.planning.rejoin.rewind import REWIND
 from services.policies.analysis import replication_policy
 from services.policies.polling import login
 from services.recovery.downtimes import end_downtime
@@ -53,6 +56,7 @@ from services.recovery.downtimes import end_downtime
 __all__ = ["ReturningServers"]
 
 _PAUSED_RETRY_SECONDS = 4.0
+_MAX_REMEMBERED = 200
 _AUTOMATIC = frozenset({"auto", "rebuild"})
 _ERRANT_GTID_OPERATIONS = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
 
@@ -73,6 +77,8 @@ class ReturningServers:
         self._rebuilds, self._attempts = rebuilds, attempts
         self._fencing: set[InstanceKey] = set()
         self._reported: dict[InstanceKey, str] = {}
+        self._not_rewindable: deque[tuple[InstanceKey, str, int]] = deque(maxlen=_MAX_REMEMBERED)
+        """The servers that are not examined again, each with its failover and its start time."""
 
     async def answered(self, instance: Instance, mandate: Mandate) -> None:
         """Fence a deposed master that is reachable again, before all else (failover rule 12)."""
@@ -224,11 +230,15 @@ class ReturningServers:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable and not mismatch:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
+            if policy == "rebuild" and not pauses and await self._copy_after_failed_rewind(server, mandate):
+                return True
             if master.leftover_source == server.key:  # a rejoin or rebuild would remove that channel
                 pauses = [*pauses, leftover_channel_advice(master)]
             if pauses := [*pauses, *manual_changes(server, master)]:
                 raise RebuildPausedError(f"{'; '.join(pauses)}; {advice}")
             extra = extra_transactions(server, master)
+            if extra and settings.RejoinByRewind and await self._try_rewind(server, view, loss, mandate):
+                return True
             if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):
                 await self._release_old_master(server, master, view, mandate)
                 try:
@@ -245,6 +255,34 @@ class ReturningServers:
                 return True
         await self._report_once(advice, server.key, view.cluster.name)
         return False
+
+    async def _copy_after_failed_rewind(self, server: Instance, mandate: Mandate) -> bool:
+        approved = await self._rebuilds.approval_of_failed_rewind(server) if server.is_half_rewound else ""
+        if approved:
+            request = OperationRequest(name=REBUILD, key=server.key, force=True, by=BY_POLICY)
+            await self._rebuilds.request(request, mandate, is_automatic=True, approved=approved)
+        return bool(approved)
+
+    async def _try_rewind(self, server: Instance, view: ClusterView, loss: Loss, mandate: Mandate) -> bool:
+        """Start a rewind and return True, or report why the server needs a copy."""
+        key = server.key
+        if await self._rebuilds.is_running(key):
+            return True
+        if server.is_replica or (key, loss.recovery_uid, server.started_at) in self._not_rewindable:
+            return False
+        last = await self._store.operations.latest(REWIND, key)
+        if last is not None and not last.is_successful and last.recovery_start_timestamp >= loss.at:
+            if await self._rebuilds.is_repeatable(key, loss.at, REWIND):
+                return False
+            raise ChangeRefusedError("its last rewind failed or was cancelled, and will not be retried")
+        try:
+            request = OperationRequest(name=REWIND, key=key, force=True, by=BY_POLICY)
+            await self._rebuilds.request(request, mandate, is_automatic=True)
+        except NotRewindableError as error:
+            self._not_rewindable.append((key, loss.recovery_uid, server.started_at))
+            await self._report_once(str(error), key, view.cluster.name)
+            return False
+        return True
 
     async def _release_old_master(
         self, replica: Instance, master: Instance, view: ClusterView, mandate: Mandate

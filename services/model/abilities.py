@@ -12,6 +12,7 @@ class Feature(str, Enum):
     REBUILD = "rebuild"
     CLONE = "clone"
     EVENTS = "events"
+    REWIND = "rewind"
 
 
 class Ability(Enum):

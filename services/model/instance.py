@@ -267,6 +267,7 @@ class Instance(Value, frozen=True, kw_only=True):
     maintenance: str = ""  # the owner and reason of an active maintenance
     holds_backend: bool = False  # the server hosts this node's store
     has_incomplete_copy: bool = False  # tagged INCOMPLETE_COPY
+    is_half_rewound: bool = False  # tagged INCOMPLETE_REWIND
     has_skipped_transaction: bool = False  # tagged SKIPPED_TRANSACTION
     is_retired: bool = False  # tagged RETIRED
     is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one

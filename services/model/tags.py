@@ -20,6 +20,7 @@ from services.model.records.registrations import InstanceTag
 
 __all__ = [
     "INCOMPLETE_COPY",
+    "INCOMPLETE_REWIND",
     "NEEDS_ACCEPT_LOSS",
     "RETIRED",
     "SKIPPED_TRANSACTION",
@@ -32,6 +33,8 @@ __all__ = [
 
 INCOMPLETE_COPY = "incomplete-copy"
 """The tag of a server that may lack data after a rebuild. The server is never promoted or used as a donor."""
+INCOMPLETE_REWIND = "incomplete-rewind"
+"""The tag of a server whose data may not match its GTIDs. It has INCOMPLETE_COPY too, and cannot rejoin."""
 NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
 """The tag of a server whose rebuild was last refused because CLONE would leave tables empty."""
 SKIPPED_TRANSACTION = "differs-from-master"

@@ -47,6 +47,7 @@ class CurrentRegistrations:
     """Servers on which CLONE would leave tables empty."""
     differing: frozenset[InstanceKey] = frozenset()
     """Servers that have skipped a transaction."""
+    half_rewound: frozenset[InstanceKey] = frozenset()
     retired: frozenset[InstanceKey] = frozenset()
     unrouted: frozenset[InstanceKey] = frozenset()
     """Servers that HAProxy's writer checks do not name. Only the leader knows them."""
@@ -74,7 +75,8 @@ class CurrentRegistrations:
         keys = {*incomplete, *unclonable, *records, *rules, *downtimes, *maintenances, *inventory.registered}
         differing = set(map(resolve, self.differing))
         inventory.retired = retired = frozenset(map(resolve, self.retired))
-        keys |= self.backends | differing | retired | self.unrouted
+        half_rewound = set(map(resolve, self.half_rewound))
+        keys |= self.backends | differing | half_rewound | retired | self.unrouted
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -87,6 +89,7 @@ class CurrentRegistrations:
                 "holds_backend": key in self.backends,
                 "has_incomplete_copy": key in incomplete,
                 "has_skipped_transaction": key in differing,
+                "is_half_rewound": key in half_rewound,
                 "is_retired": key in retired,
                 "is_unrouted": key in self.unrouted,
                 "needs_accept_loss": key in unclonable,

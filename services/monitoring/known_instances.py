@@ -80,6 +80,7 @@ def _is_registered(instance: Instance) -> bool:
         or instance.holds_backend
         or instance.has_incomplete_copy
         or instance.has_skipped_transaction
+        or instance.is_half_rewound
         or instance.is_retired
         or instance.is_unrouted
         or instance.needs_accept_loss

@@ -13,7 +13,13 @@ from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, ReportEvent
-from services.model.tags import INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, RETIRED, SKIPPED_TRANSACTION
+from services.model.tags import (
+    INCOMPLETE_COPY,
+    INCOMPLETE_REWIND,
+    NEEDS_ACCEPT_LOSS,
+    RETIRED,
+    SKIPPED_TRANSACTION,
+)
 from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
 from services.monitoring.cluster_record_sync import ClusterRecordSync
@@ -29,7 +35,7 @@ from services.store.store import Store
 __all__ = ["StoreSync"]
 
 _log = structlog.get_logger(__name__)
-_EFFECTIVE_TAGS = INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, SKIPPED_TRANSACTION, RETIRED
+_EFFECTIVE_TAGS = INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, SKIPPED_TRANSACTION, RETIRED, INCOMPLETE_REWIND
 _UNROUTED_SECONDS = 10.0
 """How long the gateway's report of unrouted servers holds. It is repeated while there are any."""
 _WRITE_LAG_TOLERANCE = 20
@@ -201,7 +207,7 @@ class StoreSync:
             store.durability.load(),
             asyncio.gather(*map(store.tags.keys_with, _EFFECTIVE_TAGS)),
         )
-        incomplete, unclonable, differing, retired = tagged
+        incomplete, unclonable, differing, retired, half_rewound = tagged
         watched = () if self._in_raft else self._inventory.instances.values()
         registrations = replace(
             registrations,
@@ -210,6 +216,7 @@ class StoreSync:
             unclonable=unclonable,
             differing=differing,
             retired=retired,
+            half_rewound=half_rewound,
             backends=store.database.watched_among(watched),
         )
         if self.acts:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import struct
+from services.mysql.row_events import decompress_payload
+from services.mysql.row_images import UnreadableEventError
 
 __all__ = ["ClientTracker"]
 
@@ -10,9 +11,6 @@ _BODY = 19
 _WITH_THREAD_ID = frozenset({2, 18, 165})
 """Event types: query, the statement of LOAD DATA, and MariaDB's compressed query."""
 _PAYLOAD, _MARIADB_GTID = 40, 162
-_PAYLOAD_END, _PAYLOAD_COMPRESSION = 0, 2
-_ZSTD, _UNCOMPRESSED = 0, 255
-_INTEGER_BYTES = {0xFC: 2, 0xFD: 3, 0xFE: 8}
 _HAS_COMMIT_ID = 2
 _MAX_TRACKED_CONNECTIONS = 100_001
 """One more than the maximum value of ``max_connections``."""
@@ -62,29 +60,7 @@ class ClientTracker:
 
 def _start_of_payload(event: bytes) -> bytes:
     """Return the first bytes of a compressed transaction, which begins with BEGIN, or b"" if unreadable."""
-    import zstandard  # most nodes never need it
-
-    position, compression = _BODY, None
     try:
-        while True:  # the header is a list of fields, each with its type and length
-            field, position = _read_integer(event, position)
-            if field == _PAYLOAD_END:
-                break
-            length, position = _read_integer(event, position)
-            if field == _PAYLOAD_COMPRESSION:
-                compression, _ = _read_integer(event, position)
-            position += length
-        if compression == _ZSTD:
-            with zstandard.ZstdDecompressor().stream_reader(memoryview(event)[position:]) as reader:
-                return reader.read(_BODY + 4)
-    except (struct.error, zstandard.ZstdError):
+        return decompress_payload(event, _BODY + 4)
+    except UnreadableEventError:
         return b""
-    return event[position : position + _BODY + 4] if compression == _UNCOMPRESSED else b""
-
-
-def _read_integer(data: bytes, position: int) -> tuple[int, int]:
-    """Return a length-encoded integer and the position after it."""
-    (first,) = struct.unpack_from("B", data, position)
-    size = _INTEGER_BYTES.get(first, 0)
-    end = position + 1 + size
-    return int.from_bytes(data[position + 1 : end], "little") if size else first, end

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
@@ -16,13 +17,22 @@ from services.mysql.connection import Connection
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_text
 
-__all__ = ["DumpError", "DumpRequest", "DumpResult", "dump_transactions", "prepare_dump", "why_cannot_serve"]
+__all__ = [
+    "DumpError",
+    "DumpRequest",
+    "DumpResult",
+    "dump_tail",
+    "dump_transactions",
+    "prepare_dump",
+    "why_cannot_serve",
+]
 
 _STATEMENT_SECONDS = 10.0
 _COM_BINLOG_DUMP, _COM_BINLOG_DUMP_GTID = 0x12, 0x1E
 _NON_BLOCK, _ANNOTATE_ROWS = 1, 2
 _FIRST_POSITION = 4
 _CANNOT_SERVE = 1236
+_MYSQL_SETUP = "SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE'"
 _MARIADB_SETUP = "SET @master_binlog_checksum = 'NONE', @mariadb_slave_capability = 4"
 _SERVER_ID = 0
 """No replica can have server ID 0, so the dump never makes the server disconnect a replica."""
@@ -47,6 +57,8 @@ class DumpResult:
     share_a_connection: bool | None
     """None if the events do not identify the connection of every transaction."""
     commit_groups: int | None = None
+    start: BinlogCoordinates = NO_COORDINATES
+    """Where the first of the transactions begins."""
 
 
 async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRequest:
@@ -61,8 +73,7 @@ async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRe
     _check_not_purged(wanted & GtidSet.parse(row["purged"]))
     skipped = encode_gtids(GtidSet.parse(row["executed"]) - wanted)
     payload = struct.pack("<HIIQI", _NON_BLOCK, _SERVER_ID, 0, _FIRST_POSITION, len(skipped)) + skipped
-    setup = "SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE'"
-    return DumpRequest(_COM_BINLOG_DUMP_GTID, payload, setup)
+    return DumpRequest(_COM_BINLOG_DUMP_GTID, payload, _MYSQL_SETUP)
 
 
 async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> DumpRequest:
@@ -146,4 +157,28 @@ async def dump_transactions(
         last_written_at=copier.last_timestamp + clock_offset,
         share_a_connection=copier.clients.share_a_connection,
         commit_groups=copier.clients.commit_groups,
+        start=copier.start,
     )
+
+
+async def dump_tail(
+    connection: Connection, start: BinlogCoordinates, *, mariadb: bool, max_bytes: int, timeout: float
+) -> list[bytes]:
+    """Return every event from ``start`` to the end of the logs. Raises MySQLError or DumpError.
+
+    Unlike a dump by GTID, this skips nothing. The connection cannot be used afterwards.
+    """
+    await connection.query(_MARIADB_SETUP if mariadb else _MYSQL_SETUP, timeout=_STATEMENT_SECONDS)
+    events, size = list[bytes](), 0
+
+    def consume(packet: bytes) -> bool:
+        nonlocal size
+        events.append(packet[1:])
+        size += len(packet)
+        return size <= max_bytes
+
+    payload = struct.pack("<IHI", start.log_pos, _NON_BLOCK, _SERVER_ID) + start.log_file.encode()
+    await connection.stream(_COM_BINLOG_DUMP, payload, consume, timeout=timeout)
+    if size > max_bytes:
+        raise DumpError(f"the transactions are larger than {max_bytes >> 20} MiB")
+    return events

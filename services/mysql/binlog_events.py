@@ -6,16 +6,19 @@ import struct
 import uuid
 from collections.abc import Callable
 
+from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_clients import ClientTracker
+from services.mysql.row_events import has_checksum
 
 __all__ = ["TooLargeError", "TransactionCopier", "encode_gtids"]
 
 _MAGIC = b"\xfebin"
 _HEADER = struct.Struct("<IBI")  # timestamp, type, server id
-_BODY = 19
+_END_POSITION, _BODY = 13, 19
+_ROTATE = 4
 _FORMAT, _GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID = 15, 33, 34, 42, 162
 _OUTSIDE_TRANSACTIONS = frozenset({3, 4, 27, 35, 41, 161, 163, 164})
 """Event types: stop, rotate, heartbeats, a file's initial GTID state, checkpoints and start of encryption."""
@@ -33,7 +36,9 @@ class TransactionCopier:
         self.clients = ClientTracker()
         self._wanted, self._write, self._bytes_left = wanted, write, max_bytes
         self._pending, self._format = _MAGIC, b""
-        self._is_copying = False
+        self._is_copying, self._file = False, ""
+        self.start = NO_COORDINATES
+        """Where the first wanted transaction begins."""
         self._last_gtids: dict[tuple[int, int], int] = {}
 
     @property
@@ -49,11 +54,16 @@ class TransactionCopier:
     def feed(self, event: bytes) -> None:
         """Copy the event if it belongs to a wanted transaction. Raises TooLargeError."""
         timestamp, kind, server_id = _HEADER.unpack_from(event)
-        if kind == _FORMAT:
+        if kind == _ROTATE:  # the one that begins a dump has no checksum
+            self._file = event[_BODY + 8 : -4 if has_checksum(event) else None].decode(errors="replace")
+        elif kind == _FORMAT:
             self._format, self._is_copying = event, False
         elif kind in (_GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID):
             self._is_copying = self._is_wanted(event, kind, server_id)
             if self._is_copying:
+                if not self.count:
+                    (end,) = struct.unpack_from("<I", event, _END_POSITION)
+                    self.start = BinlogCoordinates(self._file, max(0, end - len(event)))
                 self.count += 1
                 self.clients.begin(event)
         if not self._is_copying or kind in _OUTSIDE_TRANSACTIONS:

@@ -211,12 +211,24 @@ def missing_feature_privileges(
         needed.append((Feature.EVENTS, "SET_ANY_DEFINER" if numbers >= (8, 2) else "SET_USER_ID"))
     if not is_mariadb and numbers >= (8, 0, 17):
         needed += [(Feature.CLONE, "CLONE_ADMIN"), (Feature.CLONE, "BACKUP_ADMIN")]
+    needed += [(Feature.REWIND, name) for name in _rewind_privileges(numbers, granted, is_mariadb=is_mariadb)]
     missing = () if _ALL in granted else tuple(need for need in needed if need[1] not in granted)
     if not is_mariadb and not any(map(_READS_CHANNELS.match, _grant_texts(grants))):
         missing += ((Feature.REJOIN, "SELECT"),)
     # A partial revoke hides tables despite SHOW VIEW, so granting it would not help.
     lacks_view = granted.isdisjoint({*_SEE_TABLES, _ALL})
     return ((Feature.REBUILD, "SHOW VIEW"), *missing) if lacks_view else missing
+
+
+def _rewind_privileges(numbers: tuple[int, ...], granted: set[str], *, is_mariadb: bool) -> list[str]:
+    """REFERENCES shows the columns of all tables, and none of their rows."""
+    names = [] if "SELECT" in granted else ["REFERENCES"]
+    if is_mariadb:
+        is_implied = numbers < (10, 5) or ("SUPER" in granted and numbers < _SPLIT)
+        return [*names, "REPLICATION SLAVE", *([] if is_implied else ["BINLOG REPLAY"])]
+    if numbers < (8,):
+        return names
+    return [*names, "XA_RECOVER_ADMIN", *([] if "SUPER" in granted else ["BINLOG_ADMIN"])]
 
 
 def new_server_statements(version_text: str, user: str) -> list[str]:

@@ -13,7 +13,7 @@ from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.monitoring.inventory import Inventory
 
-__all__ = ["missing_feature_grants", "rebuild_features"]
+__all__ = ["missing_feature_grants", "rebuild_features", "rewind_features"]
 
 _REJOINING = ("auto", "rebuild")
 _ACCOUNT = "the account of MySQLTopologyUser"
@@ -23,6 +23,10 @@ def rebuild_features(settings: Settings) -> tuple[Feature, ...]:
     if settings.RejoinPolicy != "rebuild":
         return ()
     return (Feature.REBUILD,) if settings.RebuildProcesses else (Feature.REBUILD, Feature.CLONE)
+
+
+def rewind_features(settings: Settings) -> tuple[Feature, ...]:
+    return (Feature.REWIND,) if settings.RejoinByRewind and settings.RejoinPolicy in _REJOINING else ()
 
 
 def missing_feature_grants(inventory: Inventory, settings: Settings, _now: float) -> Iterator[str]:
@@ -50,6 +54,7 @@ def _unmet_needs(server: Instance, settings: Settings) -> Iterator[tuple[str, st
         events = (Feature.EVENTS,) if settings.MoveScheduledEvents else ()
         for problem, features in (
             ("RejoinPolicy: rebuilds may be refused", rebuild_features(settings)),
+            ("RejoinByRewind: rewinds will be refused", rewind_features(settings)),
             ("MoveScheduledEvents: events may not be moved", events),
         ):
             if names := [name for feature, name in server.missing_feature_privileges if feature in features]:

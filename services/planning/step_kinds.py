@@ -28,6 +28,7 @@ from services.planning.step_options import (
     RejoinOptions,
     RelayLogOptions,
     RepointOptions,
+    RewindOptions,
     SemiSyncOptions,
     StepOptions,
     SwitchOptions,
@@ -139,6 +140,11 @@ class StepKind(str, Enum):
     COPY_DATA = "copy-data", CopyOptions, _REPLICATION, Undo.NOTHING
     AWAIT_RESTART = "await-restart", NoOptions, _REPLICATION, Undo.NOTHING
     DISABLE_EVENTS = "disable-events", NoOptions, _REPLICATION, Undo.NOTHING
+
+    # Rewinds
+    UNDO_TRANSACTIONS = "undo-transactions", RewindOptions, (Ability.READ_ONLY,), Undo.NOTHING
+    VERIFY_UNDO = "verify-undo", RewindOptions, (), Undo.NOTHING
+    RESET_POSITION = "reset-position", RewindOptions, (Ability.RELOAD,), Undo.NOTHING
 
     # Durability policies
     RECORD_DURABILITY = "record-durability", DurabilityOptions, _REPLICATION, Undo.NOTHING

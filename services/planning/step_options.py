@@ -16,6 +16,7 @@ from typing import ClassVar
 import msgspec
 from typing_extensions import Self
 
+from services.model.coordinates import BinlogCoordinates
 from services.model.external_channel import ExternalChannel
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
@@ -41,6 +42,7 @@ __all__ = [
     "RejoinOptions",
     "RelayLogOptions",
     "RepointOptions",
+    "RewindOptions",
     "SemiSyncOptions",
     "StepOptions",
     "SwitchOptions",
@@ -271,6 +273,23 @@ class CopyOptions(_Flags):
     """The operator has accepted that the copy may be incomplete."""
 
     WORDS: ClassVar = {"by_hook": "by-hook", "must_be_empty": "must-be-empty", "accepts_loss": "accept-loss"}
+
+
+@dataclass(frozen=True, slots=True)
+class RewindOptions(StepOptions):
+    start: BinlogCoordinates
+    """Where the first extra transaction begins in the server's binary logs."""
+    extra: str
+    kept: str
+    """The server's GTIDs without the extra ones."""
+
+    def encode(self) -> str:
+        return json.dumps([self.start.log_file, self.start.log_pos, self.extra, self.kept])
+
+    @classmethod
+    def decode(cls, text: str) -> Self:
+        file, position, extra, kept = json.loads(text[text.index("[") :])  # the kind may precede it
+        return cls(BinlogCoordinates(file, position), extra, kept)
 
 
 @dataclass(frozen=True, slots=True)

@@ -100,7 +100,14 @@ MYSQL = Flavour(
     executed="gtid_executed",
     grants=tuple(privilege.name for privilege in MYSQL_PRIVILEGES),
     healing_settings={"plugin-load-add": "semisync_source.so;semisync_replica.so;mysql_clone.so"},
-    healing_grants=("CLONE_ADMIN", "BACKUP_ADMIN", "SHOW VIEW"),
+    healing_grants=(
+        "CLONE_ADMIN",
+        "BACKUP_ADMIN",
+        "SHOW VIEW",
+        "BINLOG_ADMIN",
+        "XA_RECOVER_ADMIN",
+        "REFERENCES",
+    ),
     reads=(MYSQL_READS, "mysql.slave_master_info"),
 )
 
@@ -135,7 +142,7 @@ MARIADB = Flavour(
     net_timeout="slave-net-timeout",
     executed="gtid_current_pos",
     grants=tuple(privilege.name for privilege in MARIADB_PRIVILEGES),
-    healing_grants=("SHOW VIEW", "REPLICATION SLAVE"),
+    healing_grants=("SHOW VIEW", "REPLICATION SLAVE", "BINLOG REPLAY", "REFERENCES"),
     account_table="sandbox.replication_account",
     has_old_words=True,
 )
@@ -170,7 +177,7 @@ _MYSQL_57 = replace(
     change_source=_MYSQL_80.change_source.replace(" GET_MASTER_PUBLIC_KEY = 1,", ""),
     grants=tuple(privilege.name for privilege in MYSQL_57_PRIVILEGES),
     healing_settings={"plugin-load-add": "semisync_master.so;semisync_slave.so"},
-    healing_grants=("SHOW VIEW",),
+    healing_grants=("SHOW VIEW", "REFERENCES"),
 )
 
 FLAVOURS: Mapping[str, Flavour] = {flavour.name: flavour for flavour in (MYSQL, MARIADB)}

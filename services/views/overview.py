@@ -22,7 +22,7 @@ from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.node.interface import Node
 from services.node.verdicts import read_stored_blockers, remedy_checker, running_changes, verdict_of
-from services.planning.rejoin.rebuild import REBUILD
+from services.planning.operations.kinds import Driver, kind_of
 from services.policies.analysis import analysis_policy
 from services.recovery.failover.outlook import FailurePrediction, Outlook, RecoveryBlockers, build_outlook
 from services.recovery.failover.outlooks import OutlookCache
@@ -209,7 +209,7 @@ class OverviewCache:
             rebuilding=frozenset(
                 run.analysis_entry.analyzed_instance_key
                 for run in holding.recoveries
-                if run.is_running and run.type == REBUILD
+                if run.is_running and kind_of(run.type).driver is Driver.REBUILD
             ),
         )
         lines, began = list[ClusterLine](), time.monotonic()

@@ -11,6 +11,7 @@ from services.planning.operations.kinds import kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan
 from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
+from services.planning.rejoin.rewind import REWIND
 from services.views.servers import queued_transactions
 from services.views.words import ShortNames, format_duration, pluralize
 
@@ -59,6 +60,12 @@ _DIALOGS: Mapping[str, _DialogTexts] = {
         "Rebuild {one} from {new}",
         "Delete its data and rebuild",
         "Writes continue. {one} is unavailable until the copy is complete.",
+        True,
+    ),
+    "rewind": _DialogTexts(
+        "Rewind the old master {one}",
+        "Undo its transactions and rejoin",
+        "Writes continue. The binary logs of {one} are deleted.",
         True,
     ),
     "retire": _DialogTexts("Retire {one}", "Retire"),
@@ -184,6 +191,8 @@ def _rollback_text(plan: Plan, name: str) -> str:
         return f"On failure before the switch, {name} stays the master. After the switch it always completes."
     if plan.name == REBUILD:
         return f"Once the copy has begun, the data of {name} cannot be restored."
+    if plan.name == REWIND:
+        return f"If it fails after the undo has begun, {name} needs a rebuild."
     undone = [step for step in plan.steps if step.undo]
     if not undone:
         return ""
@@ -196,7 +205,7 @@ def _cli_command(request: OperationRequest, plan: Plan) -> str:
     other = plan.successor if kind_of(plan.name).is_takeover else request.other
     to = f" -d {other}" if other.is_server_address else ""
     flag = ""
-    if plan.name == REBUILD:
+    if plan.name in (REBUILD, REWIND):
         flag = " --confirm --accept-loss" if request.argument == ACCEPTS_LOSS else " --confirm"
     elif request.force:
         flag = " --accept-loss" if kind_of(plan.name).is_forced_takeover else " --force"

@@ -52,7 +52,7 @@ PARTS = {
         Part("write-gate", _files("integration/failover", *_WRITE_GATE)),
         Part("rebuild", _files("integration/healing", *_REBUILD)),
         Part("durability", _files("integration/healing", *_DURABILITY)),
-        Part("healing", _folders("integration/healing")),
+        Part("healing", _folders("integration/healing", "integration/rewind")),
         Part(
             "operations", _folders("integration/operations", "integration/repairs", "integration/topologies")
         ),

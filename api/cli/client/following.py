@@ -73,7 +73,7 @@ class Follower:
         return {"Code": "OK", "Message": errors and f"warning: {errors}", "Details": ended}
 
     def await_rebuild(self, uid: str) -> list[str]:
-        """Show the progress of a rebuild, and return the line for its success. Raises ClientError."""
+        """Show the progress of a rebuild or a rewind, and return its result. Raises ClientError."""
         is_terminal, shown = sys.stderr.isatty(), ""
         try:
             for state in self._states(uid, float("inf")):  # the node ends it after RebuildTimeoutSeconds
@@ -85,15 +85,17 @@ class Follower:
                 shown = line
         except (ClientError, KeyboardInterrupt) as error:
             why = str(error) or "interrupted"
-            raise ClientError(f"{why}; the rebuild continues: orchestray -c operation --uid {uid}") from None
+            raise ClientError(
+                f"{why}; the operation continues: orchestray -c operation --uid {uid}"
+            ) from None
         finally:
             sys.stderr.write("\n" * is_terminal)
         server, errors = key_text(state["InstanceKey"]), "; ".join(state["Errors"])
         if state["State"] != "done":
-            raise ClientError(f"the rebuild of {server} has failed: {errors}")
+            raise ClientError(f"the {state['Name']} of {server} has failed: {errors}")
         if errors:
             self._say(f"warning: {errors}")
-        return [f"{server} was rebuilt, and replicates"]
+        return [f"{server} was {'rewound' if state['Name'] == 'rewind' else 'rebuilt'}, and replicates"]
 
     def _states(self, uid: str, deadline: float) -> Iterator[Any]:
         while True:

@@ -128,8 +128,8 @@ Usage: orchestray -c <command> [flags...]
                                    promote a standby even if its source is writable or ahead;
                                    take over even if HAProxy does not list the successor, or the old
                                    master cannot be kept from committing
-  --confirm                        let a rebuild delete all data on the server
-  --wait                           follow a rebuild to its end, and exit with its result
+  --confirm                        let a rebuild or a rewind delete data on the server
+  --wait                           follow a rebuild or a rewind to its end, and exit with its result
   --uid <uid>                      UID of an operation or recovery, or the start of it or of its hash
   --pattern <regex>                include only the servers that match
   -b, --auth <user:password>       env ORCHESTRATOR_AUTH_USER, ORCHESTRATOR_AUTH_PASSWORD

@@ -73,7 +73,7 @@ function PlanDialog({ action, close, open }) {
       ${plan.undo && html`<p class="note"><${Named} text=${plan.undo} /></p>`}${!progress && fields(true)}`}
     ${locked && !progress && html`<p class="refusal"><${Mark} name="warn" /><span>${locked}</span></p>`}
     ${plan && !progress && html`<${Command} text=${plan.command || action.command?.(values) || ''} />`}
-    ${progress ? html`<${Doing} isFinal=${action.id === 'rebuild'} progress=${progress} close=${close} />` : html`<div class="doing">
+    ${progress ? html`<${Doing} isFinal=${['rebuild', 'rewind'].includes(action.id)} progress=${progress} close=${close} />` : html`<div class="doing">
       <button type="button" class="button" ref=${cancel} autofocus=${!action.fields || action.fields[0]?.kind === 'check'} onClick=${close}>Cancel</button>
       <button type="submit" class=${`button ${plan?.isDestructive || action.isDanger ? 'danger' : 'primary'}`} ref=${go} disabled=${Boolean(!plan || locked)}>${plan?.verb || action.verb}</button></div>`}
   </form>`;

@@ -98,6 +98,7 @@ const rebuild = (server) => operation({
 /** Of an old master that was left behind. @param {ServerState} server @returns {PlanAction[]} */
 const returning = ({ InstanceKey: key, Name: name, ...server }) => [
   operation({ id: 'rejoin', group: 'move', text: 'Rejoin…', why: server.IsReachable ? '' : `${name} is unreachable.`, title: `Rejoin ${name} as a replica`, verb: 'Rejoin', done: `${name} is a replica of the new master.` }, `rejoin/${at(key)}`),
+  operation({ id: 'rewind', group: 'data', text: 'Rewind…', why: server.IsReachable ? '' : `${name} is unreachable.`, isDanger: true, title: `Rewind ${name}`, verb: 'Undo its transactions and rejoin', done: `${name} is rewound and replicates from the master.` }, `rewind/${at(key)}`),
   {
     id: 'end-deposal', group: 'move', text: 'Stop fencing…', why: '', isDanger: true, title: `Stop fencing ${name}`, verb: 'Stop fencing',
     gist: 'It is no longer kept read-only, and leaves the cluster. Clients that still know its address can write to it.', routes: () => [`end-deposal/${at(key)}`], done: `${name} is no longer fenced.`

@@ -51,14 +51,14 @@ async function operate(route, id, report) {
     await Promise.race([reply, pause(LOOK_MS)]);
     if (!isAnswered) await look();
   }
-  // A rebuild is answered as soon as it has begun.
-  if (!error && route.startsWith('rebuild/')) {
+  // A rebuild or a rewind is answered as soon as it has begun.
+  if (!error && /^(rebuild|rewind)\//.test(route)) {
     await look();
     while (latest?.State === 'running') {
       await pause(LOOK_MS);
       await look();
     }
-    if (!latest) throw new Failure('The rebuild has begun, but its progress cannot be read: see the audit.', { uid: '', steps: [], done: 0, of: 1 }, false);
+    if (!latest) throw new Failure('The operation has begun, but its progress cannot be read: see the audit.', { uid: '', steps: [], done: 0, of: 1 }, false);
     if (latest.State !== 'done') throw new Failure(latest.Errors.join('; '), progressOf(latest), false);
   }
   if (!error) return;

@@ -33,6 +33,7 @@ _REGISTERED = (
     "holds_backend",
     "has_incomplete_copy",
     "has_skipped_transaction",
+    "is_half_rewound",
     "is_retired",
     "is_unrouted",
     "needs_accept_loss",

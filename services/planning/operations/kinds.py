@@ -19,6 +19,7 @@ from services.planning.plan import PLAN_CHANGED, Plan, Refusal
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.refetch import needs_refetch, plan_refetch
 from services.planning.rejoin.rejoin import REJOIN, plan_rejoin, plan_replica_rejoin
+from services.planning.rejoin.rewind import REWIND
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
 
@@ -197,6 +198,7 @@ OPERATION_KINDS: Mapping[str, OperationKind] = {
         is_reviewed=False,
     ),
     REBUILD: OperationKind(hooks=Hooks.REBUILD, driver=Driver.REBUILD),
+    REWIND: OperationKind(driver=Driver.REBUILD),
 }
 """The operation kinds, keyed by API name. The store uses the same name as the operation's type."""
 TAKEOVERS = frozenset(name for name, kind in OPERATION_KINDS.items() if kind.is_takeover)

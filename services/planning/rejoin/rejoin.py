@@ -21,6 +21,7 @@ from services.model.rejoin_state import (
     why_gtid_state_incomplete,
     why_not_comparable,
 )
+from services.model.tags import INCOMPLETE_REWIND
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow, why_would_skip
@@ -264,6 +265,10 @@ def _channel_template(
 def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) -> None:
     if old.downtime_reason == REBUILDING:
         raise MoveRefusedError(rejoin_advice(old, new))
+    if old.is_half_rewound:
+        untag = f"`orchestray -c untag -i {old.key} --tag {INCOMPLETE_REWIND}`"
+        advice = f"{rebuild_advice(old)}; or, if you have replaced its data, run {untag}"
+        raise MoveRefusedError(f"{old.key} is half rewound: {advice}")
     is_leftover = new.master_key == old.key and new.receiver_state is ThreadState.STOPPED
     has_source = new.is_replica and not new.is_co_master and not is_leftover
     if not is_master_in_service(new) or has_source:

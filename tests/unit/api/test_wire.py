@@ -69,6 +69,7 @@ IsReadOnly Reasons Severity
 
 NOT_ON_THE_WIRE = {
     "has_skipped_transaction",
+    "is_half_rewound",
     "is_retired",
     "is_unrouted",
     "has_booted_as_source",

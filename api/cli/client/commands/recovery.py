@@ -121,6 +121,14 @@ RECOVERY = (
         flags=("confirm", "accept-loss", "wait", "cluster"),
     ),
     change(
+        "rewind",
+        "rewind/{instance}",
+        printers.message,
+        "Undo the transactions that only a crashed master has, and make it a replica; needs --confirm",
+        plans=True,
+        flags=("confirm", "wait"),
+    ),
+    change(
         "retire",
         "retire/{instance}",
         printers.details_key,

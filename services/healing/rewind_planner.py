@@ -1,0 +1,95 @@
+"""Plans a rewind, and checks its conditions on the server and in the record of its failover."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from services.changes.errors import ChangeRefusedError
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.rewinding import prepare_undo
+from services.healing.deletions import Deletions, Evidence
+from services.healing.failover_history import read_failover
+from services.healing.rebuild_planner import RebuildPlanner
+from services.model.coordinates import NO_COORDINATES
+from services.model.instance import Instance
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.plurals import pluralize
+from services.model.rejoin_state import rebuild_advice
+from services.mysql.errors import MySQLError
+from services.planning.plan import Plan, Refusal
+from services.planning.rejoin.delete_gate import Condition, Verdict
+from services.planning.rejoin.rewind import REWIND, plan_rewind, why_crash_unsafe
+from services.planning.step_kinds import StepKind
+from services.policies.operations import operation_policy
+from services.policies.polling import login
+
+__all__ = ["NotRewindableError", "RewindPlanner"]
+
+_ALWAYS_NEEDED = (Condition.SAVED, Condition.RECORDED_SERVER)
+"""The conditions of the delete gate that a requested rewind needs too."""
+
+
+class NotRewindableError(ChangeRefusedError):
+    """Raised when a condition of the rewind fails, so that the server needs a copy."""
+
+
+class RewindPlanner(RebuildPlanner):
+    undone = ""
+    """The transactions, tables and rows that the rewind undoes, once `examine` has read them."""
+    _start = NO_COORDINATES
+
+    async def _plan_with_donor(self, donor: InstanceKey) -> Plan:
+        await self.poll()
+        policy = operation_policy(self._runner.settings_of(self.view), REWIND)
+        servers = policy.servers(self.view.with_strays)
+        plan = plan_rewind(self.target, self.view.cluster.master_key, servers, policy.rejoin, self._start)
+        if isinstance(plan, Refusal):
+            raise self._refusal(plan.reason)
+        return plan
+
+    async def examine(self, deletions: Deletions, *, dry_run: bool) -> Evidence:
+        """Save the extra transactions, and check them. Call `make_plan` first. Raises ChangeRefusedError."""
+        target, failover = self._target, await read_failover(self._runner.store, self.deletion.loss)
+        is_master = failover is not None and failover.decision.frozen.failed.key == self.target
+        if why := why_crash_unsafe(
+            failover.decision.frozen.failed if failover and is_master else None, target
+        ):
+            raise self._refusal(why)
+        evidence = await deletions.examine(self.deletion, self.view, NO_KEY, self.account, dry_run=dry_run)
+        if evidence.facts.save_error or evidence.facts.reused:
+            why = evidence.facts.save_error or "the master may have reused their GTIDs"
+            raise self._refusal(f"its extra transactions cannot be saved ({why})")
+        if evidence.start == NO_COORDINATES:
+            raise self._refusal("its extra transactions are not all in its own binary logs")
+        self._start = evidence.start
+        await self.make_plan()
+        step = next(step for step in self.plan.steps if step.kind is StepKind.UNDO_TRANSACTIONS)
+        try:
+            credentials = login(self._runner.settings_of(self.view))
+            undo = await prepare_undo(step, credentials, mariadb=target.is_mariadb)
+        except StepFailedError as error:
+            raise self._refusal(error.reason) from None
+        except MySQLError as error:
+            raise self._refusal(str(error)) from None
+        gtids = evidence.facts.extra.single_line()
+        self.undone = f"{pluralize(undo.count, 'transaction')} ({gtids}): {undo.tables}"
+        self.plan = replace(self.plan, notes=(f"it undoes {self.undone}", *self.plan.notes))
+        return evidence
+
+    async def decide(self, deletions: Deletions, evidence: Evidence) -> Verdict:
+        """Run the delete gate on the latest polls. Raises ChangeRefusedError."""
+        verdict = await deletions.decide(self.deletion, self.view, evidence)
+        if failed := [
+            verdict.stated[condition] for condition in _ALWAYS_NEEDED if condition in verdict.stated
+        ]:
+            raise self._refusal("; ".join(failed))
+        return verdict
+
+    @property
+    def _target(self) -> Instance:
+        return self.view.instance(self.target) or Instance(key=self.target)
+
+    def _refusal(self, why: str) -> NotRewindableError:
+        is_advised = self.deletion.is_automatic or "`orchestray " in why
+        advice = "" if is_advised else f"; instead, {rebuild_advice(self._target)}"
+        return NotRewindableError(f"{self.target} cannot be rewound: {why}{advice}")

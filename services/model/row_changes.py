@@ -1,0 +1,36 @@
+"""Transactions of a row-based binary log. Values stay encoded, and are only compared and moved."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+__all__ = ["Image", "RowChange", "TableName", "Transaction"]
+
+Image = tuple[bytes | None, ...]
+"""The fields of one row, in the order of its columns. None is NULL."""
+
+
+class TableName(NamedTuple):
+    schema: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.schema}.{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class RowChange:
+    """An insert has no ``before``, and a delete no ``after``."""
+
+    table: TableName
+    table_map: bytes
+    """The event that describes the table's columns, without its checksum."""
+    before: Image | None
+    after: Image | None
+
+
+@dataclass(frozen=True, slots=True)
+class Transaction:
+    gtid: str
+    changes: tuple[RowChange, ...]

@@ -1,0 +1,123 @@
+"""Rewinds the last transactions of a single server, with the steps that a node runs."""
+
+import asyncio
+from contextlib import contextmanager
+from dataclasses import replace
+
+from services.changes.environments import dry_run_environment
+from services.changes.executor import ALL_ACTIONS
+from services.changes.sessions import Sessions
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.rewinding import prepare_undo
+from services.model.gtid_text import parse_gtids
+from services.mysql.binlog_dump import dump_transactions, prepare_dump
+from services.mysql.connection import Connection
+from services.planning.plan import Step
+from services.planning.rejoin.rewind import REWINDING
+from services.planning.step_options import RewindOptions
+from services.sandbox.accounts import Accounts, account_statements
+from tests.support.changes.fakes import FakeMandate, MemoryJournal
+from tests.support.mysql.all_types import read_rows
+from tests.support.mysql.servers import Stage
+from tests.unit.api.memory_node import settings
+
+
+class LoneServer:
+    def __init__(self, server):
+        self.server, self.is_mariadb = server, server.flavour.name == "mariadb"
+        accounts, flavour = Accounts.random(), server.flavour
+        server.execute(
+            *account_statements(accounts, (*flavour.grants, *flavour.healing_grants), flavour.reads)
+        )
+        account = accounts.orchestray
+        self._settings = settings(MySQLTopologyUser=account.user, MySQLTopologyPassword=account.password)
+
+    def run(self, *statements):
+        self.server.execute("SET sql_mode = ''", "SET NAMES utf8mb4", "USE work", *statements)
+
+    def begin(self, *schema):
+        """Create a fresh schema. Whatever is written afterwards counts as extra."""
+        self.server.execute(
+            "SET GLOBAL read_only = 0", "DROP DATABASE IF EXISTS work", "CREATE DATABASE work CHARSET utf8mb4"
+        )
+        self.run(*schema)
+        self.kept, self.rows = self.gtids(), self.read_rows()
+
+    def read_rows(self):
+        return read_rows(self.server, "work")
+
+    def gtids(self):
+        text = self.server.variable("gtid_binlog_state" if self.is_mariadb else "gtid_executed")
+        return parse_gtids(text, mariadb=self.is_mariadb)
+
+    def environment(self):
+        env = dry_run_environment(self._settings, FakeMandate(seconds=600))
+        return replace(env, sessions=Sessions(env.login, env.mandate, env.timing), journal=MemoryJournal())
+
+    async def steps(self, extra=None):
+        extra = extra or self.gtids() - self.kept
+        connection = await Connection.open(self.server.key, self.environment().login, timeout=10)
+        try:
+            request = await prepare_dump(connection, extra)
+            dumped = await dump_transactions(connection, request, extra, len, max_bytes=2**30, timeout=60)
+        finally:
+            connection.abort()
+        options = RewindOptions(dumped.start, extra.single_line(), (self.gtids() - extra).single_line())
+        return [
+            Step(number=number, stage=number, kind=kind, instance=self.server.key, what="", options=options)
+            for number, kind in enumerate(REWINDING, 1)
+        ]
+
+    def rewind(self, extra=None, before_step=lambda _number: None):
+        """Rewind the server, and return "" or the reason of the step that failed."""
+
+        async def work():
+            env = self.environment()
+            try:
+                for step in await self.steps(extra):
+                    before_step(step.number)
+                    await ALL_ACTIONS[step.kind](step, env)
+            except StepFailedError as error:
+                return error.reason
+            finally:
+                await env.sessions.close()
+            return ""
+
+        self.server.execute(f"SET GLOBAL {self.server.flavour.read_only.replace('-', '_')} = 1")
+        return asyncio.run(work())
+
+    def assert_restored(self):
+        assert self.read_rows() == self.rows and self.gtids() == self.kept
+        assert self.server.variable(self.server.flavour.read_only.replace("-", "_")) == "1"
+
+    def refusal(self, extra=None):
+        """Return why the rewind is refused, and assert that it has changed nothing."""
+        before = self.read_rows(), self.gtids()
+        why = self.rewind(extra)
+        assert why and (self.read_rows(), self.gtids()) == before, why
+        return why
+
+    def describe(self):
+        async def work():
+            first, *_ = await self.steps()
+            return await prepare_undo(first, self.environment().login, mariadb=self.is_mariadb)
+
+        return asyncio.run(work()).tables
+
+    @contextmanager
+    def setting(self, name, value):
+        before = self.server.variable(name)
+        self.server.execute(f"SET GLOBAL {name} = {value}")
+        try:
+            yield
+        finally:
+            self.server.execute(f"SET GLOBAL {name} = {before if before.isdigit() else repr(before)}")
+
+
+@contextmanager
+def lone_server(mysqld, **options):
+    stage = Stage(mysqld)
+    try:
+        yield LoneServer(stage.server({"sync-binlog": "1", **options}))
+    finally:
+        stage.clear()

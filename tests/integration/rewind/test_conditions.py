@@ -1,0 +1,256 @@
+"""What a rewind restores exactly, what it refuses without a change, and what its verification catches."""
+
+import pytest
+
+from services.changes.steps import rewinding
+from services.planning.rejoin import rewind_checks
+from tests.integration.rewind.lone_server import lone_server
+
+TABLE = "CREATE TABLE t (id INT PRIMARY KEY, v INT)", "INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)"
+CHANGE = "UPDATE t SET v = v + 1"
+
+
+def with_child(action):
+    child = f"CREATE TABLE child (id INT PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES t (id) {action})"
+    return *TABLE, child, "INSERT INTO child VALUES (1, 1), (2, 2)"
+
+
+def only_on(lone, *, mariadb, since=(0,)):
+    version = tuple(int(part) for part in lone.server.variable("version").split(".")[:2])
+    if lone.is_mariadb != mariadb or version < since:
+        pytest.skip("this server lacks the feature")
+
+
+RESTORED = {
+    "triggers": (
+        (
+            *TABLE,
+            "CREATE TABLE log (id INT AUTO_INCREMENT PRIMARY KEY, v INT)",
+            "CREATE TRIGGER doubling BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = 2 * NEW.v",
+            "CREATE TRIGGER logging AFTER DELETE ON t FOR EACH ROW INSERT INTO log (v) VALUES (OLD.v)",
+        ),
+        (CHANGE, "DELETE FROM t WHERE id = 2", "INSERT INTO t VALUES (9, 9)"),
+    ),
+    "restricting keys": (
+        with_child(""),
+        ("DELETE FROM child WHERE id = 1", "DELETE FROM t WHERE id = 1", "INSERT INTO child VALUES (3, 3)"),
+    ),
+    "no cascade": (
+        with_child("ON DELETE CASCADE ON UPDATE CASCADE"),
+        (CHANGE, "INSERT INTO t VALUES (4, 4)", "INSERT INTO child VALUES (4, 4)", "DELETE FROM child"),
+    ),
+    "generated columns": (
+        (
+            *TABLE,
+            "ALTER TABLE t ADD a INT AS (v + 1) VIRTUAL, ADD b INT AS (v * 2) STORED",
+            "CREATE INDEX a ON t (a)",
+        ),
+        (CHANGE, "DELETE FROM t WHERE id = 1", "INSERT INTO t (id, v) VALUES (7, 7)"),
+    ),
+    "partitions": (
+        (*TABLE, "ALTER TABLE t PARTITION BY HASH (id) PARTITIONS 3"),
+        ("UPDATE t SET id = id + 10", "DELETE FROM t WHERE id = 11"),
+    ),
+    "savepoints": (
+        TABLE,
+        ("BEGIN", CHANGE, "SAVEPOINT s", "DELETE FROM t", "ROLLBACK TO s", "SAVEPOINT u", CHANGE, "COMMIT"),
+    ),
+    "shifted unique values": (
+        (*TABLE, "ALTER TABLE t ADD UNIQUE (v)"),
+        ("UPDATE t SET v = v + 1 ORDER BY v DESC", "REPLACE INTO t VALUES (1, 3)"),
+    ),
+}
+
+
+@pytest.mark.parametrize("case", RESTORED)
+def test_these_are_restored_exactly(lone, case):
+    schema, writes = RESTORED[case]
+    lone.begin(*schema)
+    lone.run(*writes)
+    assert lone.read_rows() != lone.rows
+    assert not lone.rewind()
+    lone.assert_restored()
+
+
+def test_the_description_counts_the_rows_of_each_table(lone):
+    lone.begin(*with_child(""))
+    lone.run(CHANGE, "DELETE FROM child WHERE id = 1", "INSERT INTO t VALUES (4, 4)")
+    assert lone.describe() == "work.child (1 row deleted), work.t (1 row inserted, 3 rows updated)"
+
+
+def test_compressed_transactions_and_invisible_columns_are_restored(lone):
+    only_on(lone, mariadb=False, since=(8, 0))
+    lone.begin(*TABLE, "ALTER TABLE t ADD hidden INT DEFAULT 5 INVISIBLE")
+    with lone.setting("binlog_transaction_compression", "ON"):
+        lone.run("UPDATE t SET hidden = 6", "DELETE FROM t WHERE id = 1")
+        assert not lone.rewind()
+    lone.assert_restored()
+
+
+DIGITS = " UNION ALL ".join(f"SELECT {digit} AS n" for digit in range(11))
+MANY = "INSERT INTO t SELECT 10 + a.n + 11 * b.n + 121 * c.n + 1331 * d.n, 0 FROM " + ", ".join(
+    f"({DIGITS}) {name}" for name in "abcd"
+)
+REFUSED = {
+    "statement": (TABLE, ("SET binlog_format = STATEMENT", CHANGE), "as a statement"),
+    "DDL": (TABLE, (CHANGE, "ALTER TABLE t ADD w INT"), "is DDL"),
+    "written MyISAM": ((*TABLE, "ALTER TABLE t ENGINE MyISAM"), (CHANGE,), "such as MyISAM"),
+    "other MyISAM": ((*TABLE, "CREATE TABLE m (id INT) ENGINE MyISAM"), (CHANGE,), "not InnoDB: work.m"),
+    "XA": (
+        TABLE,
+        ("XA START 'x'", CHANGE, "XA END 'x'", "XA PREPARE 'x'", "XA COMMIT 'x'"),
+        "XA transaction",
+    ),
+    "minimal images": (TABLE, ("SET binlog_row_image = MINIMAL", CHANGE), "lacks some columns"),
+    "cascading delete": (with_child("ON DELETE CASCADE"), ("DELETE FROM t WHERE id = 1",), "cascades"),
+    "nulling delete": (with_child("ON DELETE SET NULL"), ("DELETE FROM t WHERE id = 1",), "cascades"),
+    "cascading update": (with_child("ON UPDATE CASCADE"), ("UPDATE t SET id = 8 WHERE id = 1",), "cascades"),
+    "reserved name": (
+        (
+            "CREATE TABLE aux (id INT PRIMARY KEY)",
+            "CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES aux (id) ON DELETE CASCADE)",
+            "INSERT INTO aux VALUES (1)",
+        ),
+        ("DELETE FROM aux",),
+        "cascades",
+    ),
+    "unusual name": ((*TABLE, "RENAME TABLE t TO `t-1`"), ("DELETE FROM `t-1`",), "special characters"),
+    "no key": ((*TABLE, "ALTER TABLE t DROP PRIMARY KEY"), (CHANGE,), "no primary key"),
+    "system table": (TABLE, ("INSERT INTO mysql.time_zone_leap_second VALUES (UNIX_TIMESTAMP(), 1)",), ""),
+    "too many rows": (TABLE, (MANY,), "more than 10000 rows"),
+}
+
+
+@pytest.mark.parametrize("case", REFUSED)
+def test_these_transactions_are_refused(lone, case):
+    schema, writes, words = REFUSED[case]
+    lone.begin(*schema)
+    lone.run(*writes)
+    assert words in lone.refusal()
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("sync_binlog", 0), ("innodb_flush_log_at_trx_commit", 2), ("binlog_row_image", "MINIMAL")],
+)
+def test_these_settings_are_refused(lone, name, value):
+    lone.begin(*TABLE)
+    lone.run(CHANGE)
+    with lone.setting(name, value):
+        assert f"{name} is {value}" in lone.refusal()
+
+
+def test_a_log_without_checksums_and_a_row_beyond_the_packet_limit_are_refused(lone):
+    with lone.setting("binlog_checksum", "NONE"):
+        lone.begin(*TABLE)
+        lone.run(CHANGE)
+    assert "checksum" in lone.refusal()
+    lone.begin("CREATE TABLE b (id INT PRIMARY KEY, v LONGBLOB)")
+    lone.run("INSERT INTO b VALUES (1, REPEAT('x', 900000))")
+    with lone.setting("max_allowed_packet", 2**20):
+        assert "max_allowed_packet" in lone.refusal()
+
+
+def test_a_shared_transaction_after_an_extra_one_is_refused(lone):
+    lone.begin(*TABLE)
+    lone.run(CHANGE)
+    extra = lone.gtids() - lone.kept
+    lone.run(CHANGE)
+    assert "follows an extra transaction" in lone.refusal(extra)
+
+
+def test_open_and_prepared_transactions_are_refused(lone, monkeypatch):
+    monkeypatch.setattr(rewinding, "_ROLLBACK_SECONDS", 0.2)
+    lone.begin(*TABLE)
+    with lone.server.root() as link:
+        lone.run("UPDATE t SET v = 0 WHERE id = 1")
+        link.query("BEGIN")
+        link.query("UPDATE work.t SET v = 0 WHERE id = 2")
+        assert "open transaction" in lone.refusal()
+    lone.begin(*TABLE, "XA START 'y'", "DELETE FROM t WHERE id = 3", "XA END 'y'", "XA PREPARE 'y'")
+    try:
+        lone.run("UPDATE t SET v = 0 WHERE id = 1")
+        assert "prepared XA" in lone.refusal()
+    finally:
+        lone.server.execute("SET GLOBAL read_only = 0", "XA ROLLBACK 'y'")
+
+
+def test_partial_json_and_tagged_gtids_are_refused(lone):
+    only_on(lone, mariadb=False, since=(8, 0))
+    lone.begin(
+        "CREATE TABLE j (id INT PRIMARY KEY, v JSON)",
+        """INSERT INTO j VALUES (1, '{"a": 1, "b": "long text"}')""",
+    )
+    lone.run("SET binlog_row_value_options = PARTIAL_JSON", "UPDATE j SET v = JSON_SET(v, '$.a', 2)")
+    assert "partial JSON" in lone.refusal()
+    if not lone.server.variable("version").startswith("8.0"):
+        lone.begin(*TABLE)
+        lone.run("SET gtid_next = 'AUTOMATIC:admin'", CHANGE)
+        assert "tagged GTID" in lone.refusal()
+
+
+def test_the_features_of_mariadb_are_refused(lone):
+    only_on(lone, mariadb=True)
+    for schema, write, words in (
+        (("CREATE SEQUENCE s NOCACHE",), "SELECT NEXTVAL(s)", "sequence"),
+        ((*TABLE, "ALTER TABLE t ADD SYSTEM VERSIONING"), CHANGE, "system versioned"),
+        ((*TABLE, "ALTER TABLE t ADD z TEXT COMPRESSED"), CHANGE, "unsupported type"),
+    ):
+        lone.begin(*schema)
+        lone.run(write)
+        assert words in lone.refusal()
+    lone.begin(*TABLE, "ALTER TABLE t ADD z TEXT")
+    with lone.setting("log_bin_compress", "ON"):
+        lone.run("UPDATE t SET z = REPEAT('x', 1000)")
+    assert "log_bin_compress" in lone.refusal()
+    lone.begin(*TABLE)
+    lone.run(CHANGE)
+    with lone.setting("slave_run_triggers_for_rbr", "ENFORCE"):
+        assert "slave_run_triggers_for_rbr" in lone.refusal()
+
+
+@pytest.mark.long
+def test_a_log_filter_a_missing_grant_and_a_second_domain_are_refused(any_binary):
+    with lone_server(any_binary, **{"binlog-ignore-db": "scratch"}) as lone:
+        lone.begin(*TABLE)
+        lone.run(CHANGE)
+        assert "filters" in lone.refusal()
+        if lone.is_mariadb:
+            lone.run("SET gtid_domain_id = 3", CHANGE)
+            assert "several GTID domains" in lone.refusal()
+        lone.begin(*TABLE, "REVOKE REFERENCES ON *.* FROM orchestray")
+        lone.run(CHANGE)
+        assert "GRANT REFERENCES ON *.*" in lone.refusal()
+
+
+def test_without_its_check_a_cascade_diverges_silently(lone, monkeypatch):
+    monkeypatch.setattr(rewind_checks, "_cascade_problems", lambda *_: ())
+    lone.begin(*with_child("ON DELETE CASCADE"))
+    lone.run("DELETE FROM t WHERE id = 1")
+    assert not lone.rewind()
+    logs_cascades = lone.server.variable("version").startswith("9.")
+    assert (lone.read_rows() == lone.rows) == logs_cascades
+
+
+@pytest.mark.parametrize(
+    ("step", "statements", "words"),
+    [
+        (
+            1,
+            ("SET sql_log_bin = 0", "UPDATE t SET v = 77 WHERE id = 1"),
+            "has not restored the rows of work.t",
+        ),
+        (2, ("INSERT INTO t VALUES (50, 50)",), "2 transactions followed"),
+        (3, ("INSERT INTO t VALUES (50, 50)",), "written to after the undo"),
+    ],
+)
+def test_another_write_fails_the_rewind_and_keeps_the_binary_logs(lone, step, statements, words):
+    def write(number):
+        if number == step:
+            lone.run(*([] if lone.is_mariadb else ["SET GLOBAL super_read_only = 0"]), *statements)
+
+    lone.begin(*TABLE)
+    lone.run(CHANGE)
+    original = lone.gtids()
+    assert words in lone.rewind(before_step=write)
+    assert lone.gtids() >= original
