@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.chaos.actor_helpers import kill
 from tests.integration.routine.routine_jobs import SETTINGS
 from tests.support.changes.dba_actions import run_command
 from tests.support.changes.healing import self_healing_cluster
@@ -20,7 +21,7 @@ def test_an_interrupted_takeover_reports_how_it_ended(server_binary, tmp_path):
         takeover = "graceful-master-takeover-auto", "-a", "shop"
         running = pool.submit(cluster.client, *takeover)
         cluster.until(reached.exists)
-        cluster.node.actor("leader").kill()
+        kill(cluster.node.actor("leader"))
         done = running.result()
         assert done.returncode == 1 and f"the takeover from {old.key} has failed" in done.stderr, done.stderr
         assert cluster.wait_settled() is old
@@ -30,7 +31,7 @@ def test_an_interrupted_takeover_reports_how_it_ended(server_binary, tmp_path):
         cluster.reload(PreGracefulTakeoverProcesses=[], PostGracefulTakeoverProcesses=after)
         running = pool.submit(cluster.client, *takeover)
         cluster.until(reached.exists)
-        cluster.node.actor("leader").kill()
+        kill(cluster.node.actor("leader"))
         done, new = running.result(), cluster.master()
         assert (done.returncode, done.stdout) == (0, f"{new.key}\n") and new is not old, done.stderr
         assert "the takeover was completed" in done.stderr

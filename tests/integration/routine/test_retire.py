@@ -64,8 +64,8 @@ def test_a_dead_replica_is_retired_once_released_and_reported_if_it_returns(serv
             dba.all_is_well()
         master.kill()
         assert cluster.master(others)
-        cluster.servers.remove(dead)
         cluster.wait_for_write()
+        dead.kill()
         cluster.assert_no_data_loss()
 
 

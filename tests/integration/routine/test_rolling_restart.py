@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from services.sandbox.binaries import find_mysqld
+from tests.chaos.actor_helpers import kill
 from tests.integration.routine.routine_jobs import (
     SETTINGS,
     UNMANAGED,
@@ -162,7 +163,7 @@ def test_it_outlasts_the_leader_and_excludes_a_second_job(server_binary, tmp_pat
             job.server_at_gate()
             assert "rolling-restart" in refusal(cluster)
             job.open_gate()
-            cluster.node.actor("leader").kill()
+            kill(cluster.node.actor("leader"))
             assert job.process.wait(300) == 0, job.output
         assert set(before).isdisjoint(starts_of(cluster.servers)) and cluster.wait_settled() is not old
         cluster.assert_no_data_loss()
