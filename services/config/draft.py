@@ -67,6 +67,10 @@ class SettingsBuilder:
             self.warnings += (f"{self._origin(name)}: {name}: {text}" for name, text in remarks)
         return with_derived_values(raw, self._values.keys())
 
+    @property
+    def given_keys(self) -> frozenset[str]:
+        return frozenset(self._origins)
+
     def all_problems(self) -> list[str]:
         """Return the problems plus any misspelt keys, which are a likely cause of other problems."""
         return list(dict.fromkeys([*self.problems, *map(self._did_you_mean, self._misspelt)]))

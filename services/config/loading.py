@@ -14,6 +14,7 @@ from pathlib import Path
 
 from services.config.draft import Layer, SettingsBuilder
 from services.config.errors import ConfigurationError
+from services.config.filters import cluster_overrides
 from services.config.settings import KEYS, Settings
 
 __all__ = [
@@ -50,7 +51,13 @@ class LoadedConfiguration:
     """Derived values for raft keys that no file sets. A restarted process must use the same values."""
     from_environment: Mapping[str, str] = field(default_factory=dict)
     """Maps each secret key read from the process environment to its variable. A reload cannot change it."""
+    given_keys: frozenset[str] = frozenset()
+    """The keys that a source sets, even if to the default value."""
     _base: tuple[Layer, ...] = field(default=(), repr=False)
+
+    def keys_given_for(self, name: str, alias: str) -> frozenset[str]:
+        """Return the keys that are set globally, or for this cluster in ``ClusterSettings``."""
+        return self.given_keys.union(cluster_overrides(self.settings.ClusterSettings, name, alias))
 
 
 def load(
@@ -154,7 +161,14 @@ def _load_sources(
         raise ConfigurationError(draft.all_problems())
     settings = draft.settings()
     return LoadedConfiguration(
-        settings, tuple(draft.warnings), files, strict, draft.raft_defaults, draft.from_environment, base
+        settings,
+        tuple(draft.warnings),
+        files,
+        strict,
+        draft.raft_defaults,
+        draft.from_environment,
+        draft.given_keys,
+        base,
     )
 
 

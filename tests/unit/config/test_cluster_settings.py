@@ -66,3 +66,11 @@ def test_a_deposed_master_is_reported_only_in_clusters_with_a_rejoin_policy() ->
     settings = from_mapping({"ClusterSettings": {"shop": {"RejoinPolicy": "auto"}}}).settings
     reports = analysis_policy(settings).reports_deposed
     assert (reports("db1:3306", "shop"), reports("db7:3306", "other")) == (True, False)
+
+
+def test_a_key_counts_as_given_even_with_its_default_value_and_only_for_its_cluster() -> None:
+    by_cluster = {"shop": {"DurabilityPolicy": "unmanaged"}}
+    loaded = from_mapping({**BASE, "RejoinPolicy": "none", "ClusterSettings": by_cluster})
+    keys = {"RejoinPolicy", "DurabilityPolicy", "OnLastReplicaLost"}
+    assert loaded.keys_given_for("db1:3306", "shop") & keys == {"RejoinPolicy", "DurabilityPolicy"}
+    assert loaded.keys_given_for("db2:3306", "billing") & keys == {"RejoinPolicy"}
