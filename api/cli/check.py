@@ -15,7 +15,7 @@ from typing import Any
 
 from api.wire.rehearsals import cluster_outlook_to_wire
 from services.analysis import AnalysisCode
-from services.config import ConfigurationError, Settings, load, settings_for
+from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for
 from services.model.cluster import Cluster
 from services.model.escaping import one_line
 from services.model.instance import Instance
@@ -46,6 +46,7 @@ from services.views.words import pluralize
 __all__ = ["run"]
 
 _READ_SECONDS = 5.0
+_SQL_ACTIONS = (Action.SQL, Action.AWAIT_VALUE, Action.AWAIT_REPLICATION)
 _NO_SEEDS = 'no servers to check: set "DiscoverySeeds": ["db1:3306"], or pass a server on the command line'
 
 
@@ -58,9 +59,14 @@ def run(words: Sequence[str]) -> int:
     )
     parser.add_argument("--config", action="append", metavar="FILE", help="configuration file (JSON)")
     parser.add_argument("--json", action="store_true", help="print the report as JSON")
+    parser.add_argument(
+        "--manual-semi-sync",
+        action="store_true",
+        help="plan semi-sync in the option files, instead of the recommended DurabilityPolicy",
+    )
     parser.add_argument("servers", nargs="*", metavar="HOST:PORT", help="seeds to add to DiscoverySeeds")
     args = parser.parse_args(words)
-    report = _build_report(args.config, args.servers)
+    report = _build_report(args.config, args.servers, is_manual=args.manual_semi_sync)
     sys.stdout.write(
         f"{json.dumps(report, indent=2)}\n"
         if args.json
@@ -69,7 +75,7 @@ def run(words: Sequence[str]) -> int:
     return 1 if report["CountProblems"] else 0
 
 
-def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, Any]:
+def _build_report(files: list[str] | None, servers: Sequence[str], *, is_manual: bool) -> dict[str, Any]:
     errors, warnings, clusters = list[str](), list[str](), list[dict[str, Any]]()
     try:
         loaded = load([Path(file) for file in files] if files else None)
@@ -86,7 +92,7 @@ def _build_report(files: list[str] | None, servers: Sequence[str]) -> dict[str, 
         inventory = asyncio.run(survey(replace(settings, ObserveOnly=True), seeds))
         warnings += access_warnings(inventory, settings, time.monotonic())
         warnings += _unverified_names(inventory, settings)
-        clusters = list(_cluster_reports(inventory, settings))
+        clusters = list(_cluster_reports(inventory, loaded, is_manual=is_manual))
         if not clusters:
             errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
     problems = len(errors) + sum(len(cluster["Problems"]) for cluster in clusters)
@@ -110,8 +116,10 @@ def _unverified_names(inventory: Inventory, settings: Settings) -> Iterator[str]
             )
 
 
-def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[str, Any]]:
-    now = time.monotonic()
+def _cluster_reports(
+    inventory: Inventory, loaded: LoadedConfiguration, *, is_manual: bool
+) -> Iterator[dict[str, Any]]:
+    now, settings = time.monotonic(), loaded.settings
     topology, findings = inventory.topology(now), inventory.findings(now)
     for cluster in sorted(topology.clusters, key=lambda cluster: cluster.alias):
         outlook = build_outlook(
@@ -131,7 +139,9 @@ def _cluster_reports(inventory: Inventory, settings: Settings) -> Iterator[dict[
             plan = SetupPlan(limit="a problem with an external source remains")
         elif master is not None:
             effective = settings_for(settings, cluster.name, cluster.alias)
-            plan = asyncio.run(read_setup_plan(master, topology.instances_of(cluster), effective))
+            servers = topology.instances_of(cluster)
+            given = loaded.keys_given_for(cluster.name, cluster.alias)
+            plan = asyncio.run(read_setup_plan(master, servers, effective, given, is_manual=is_manual))
         gaps += _setup_issues(plan)
         exempt = asyncio.run(_exempt_accounts(master, settings))
         if exempt.unexpected:
@@ -164,7 +174,7 @@ def _setup_issues(plan: SetupPlan) -> Iterator[ReadinessIssue]:
         yield ReadinessIssue(risk.message, (risk.fix,), is_planned=not plan.limit)
     if plan.policy_problem:
         fix = 'add a replica, or set "OnLastReplicaLost": "continue"'
-        yield ReadinessIssue(plan.policy_problem, (fix,), is_planned=True)
+        yield ReadinessIssue(plan.policy_problem, (fix,), is_planned=plan.adds_continue)
 
 
 def _promises_no_loss(outlook: Outlook) -> bool:
@@ -257,12 +267,13 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
 
 def _plan_lines(cluster: dict[str, Any]) -> Iterator[str]:
     if cluster["Plan"]:
-        yield "  plan: follow it in this order, as an administrator, one server at a time"
+        optional = "" if cluster["Problems"] else "optional; "
+        yield f"  plan: {optional}follow it in this order, as an administrator, one server at a time"
     stated = {""}
     for number, step in enumerate(cluster["Plan"], 1):
         where = f"on {', '.join(step['Servers'])}: " if step["Servers"] else ""
         yield f"    {number}. {where}{step['Text']}"
-        end = "" if step["Action"] in (Action.OPTIONS.value, Action.CONFIGURATION.value) else ";"
+        end = ";" if Action(step["Action"]) in _SQL_ACTIONS else ""
         yield from (f"         {line}{end}" for line in step["Lines"])
         if step["Cost"] not in stated:
             stated.add(step["Cost"])

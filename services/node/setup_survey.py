@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from services.config import Settings
 from services.model.instance import Instance
+from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.privileges import (
@@ -19,6 +20,7 @@ from services.mysql.privileges import (
 )
 from services.node.feature_grants import rebuild_features
 from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
+from services.planning.setup.configuration import CREDENTIALS_QUERY, CREDENTIALS_TABLE, missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
 from services.policies.polling import login
@@ -47,23 +49,40 @@ class SetupPlan:
     limit: str = ""
     risks: Sequence[BootRisk] = ()
     policy_problem: str = ""
+    adds_continue: bool = False
+    """Whether the steps set ``OnLastReplicaLost``, which fixes ``policy_problem``."""
     notes: Sequence[str] = ()
 
 
-async def read_setup_plan(master: Instance, servers: Sequence[Instance], settings: Settings) -> SetupPlan:
-    results = await asyncio.gather(*(_read_setup(server, settings) for server in servers))
+async def read_setup_plan(
+    master: Instance,
+    servers: Sequence[Instance],
+    settings: Settings,
+    given_keys: frozenset[str],
+    *,
+    is_manual: bool,
+) -> SetupPlan:
+    """Return the plan for one cluster. ``is_manual`` asks for semi-sync by hand."""
+    goal = SetupGoal(
+        is_managed=settings.DurabilityPolicy != "unmanaged",
+        may_continue=settings.OnLastReplicaLost == "continue",
+        reopens_master=settings.RecoverNonWriteableMaster,
+        rejoin_policy=settings.RejoinPolicy,
+        has_rebuild_processes=bool(settings.RebuildProcesses),
+        credentials_query=settings.ReplicationCredentialsQuery,
+        given_keys=given_keys,
+        is_manual=is_manual,
+    )
+    others, obstacle = [server for server in servers if server.key != master.key], why_no_plan(servers)
+    keys = missing_keys(master, others, goal) if others and not (master.in_group or obstacle) else {}
+    planned = replace(settings, **keys)  # the grants must cover the keys that the plan adds
+    results = await asyncio.gather(*(_read_setup(server, planned) for server in servers))
     setups = {setup.instance.key: setup for setup in results if setup is not None}
     steps = grant_steps(master, list(setups.values()))
     if master.in_group:
         return SetupPlan(steps)
     unread = (f"{server.key} cannot be read" for server in servers if server.key not in setups)
-    plan = SetupPlan(steps, next(unread, "") or why_no_plan(servers))
-    goal = SetupGoal(
-        is_managed=settings.DurabilityPolicy != "unmanaged",
-        may_continue=settings.OnLastReplicaLost == "continue",
-        reopens_master=settings.RecoverNonWriteableMaster,
-        needs_clone=settings.RejoinPolicy == "rebuild" and not settings.RebuildProcesses,
-    )
+    plan = SetupPlan(steps, next(unread, "") or obstacle)
     own, replicas = setups.pop(master.key, None), list(setups.values())
     if own is not None and len(servers) > 1:
         plan = replace(plan, risks=boot_risks(own, replicas, goal), notes=list(boot_notes(own, goal)))
@@ -74,7 +93,19 @@ async def read_setup_plan(master: Instance, servers: Sequence[Instance], setting
         plan,
         steps=[*steps, *plan_setup(own, replicas, goal)],
         policy_problem=why_policy_would_block(own, replicas, goal),
+        adds_continue="OnLastReplicaLost" in keys,
+        notes=[*plan.notes, *_mode_notes(master, goal, adds_policy="DurabilityPolicy" in keys)],
     )
+
+
+def _mode_notes(master: Instance, goal: SetupGoal, *, adds_policy: bool) -> Iterator[str]:
+    if goal.is_manual and goal.is_managed:
+        yield "--manual-semi-sync has no effect on this cluster, because it has a DurabilityPolicy"
+    if adds_policy and has_lossless_settings(master):
+        yield (
+            "the plan hands your semi-sync over to a DurabilityPolicy; to keep managing it yourself, pass "
+            '--manual-semi-sync, or set "DurabilityPolicy": "unmanaged"'
+        )
 
 
 async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | None:
@@ -99,6 +130,8 @@ async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | Non
                 row["name"]: str(row["value"]) for row in await _select(connection, _PERSISTED) or ()
             }
             origins = await _select(connection, _UNCHANGED_MARIADB if server.is_mariadb else _UNCHANGED_MYSQL)
+            uses_table = settings.ReplicationCredentialsQuery == CREDENTIALS_QUERY
+            has_row = uses_table and bool(await _select(connection, f"SELECT 1 FROM {CREDENTIALS_TABLE}"))  # noqa: S608
     except MySQLError:
         return None
     return ServerSetup(
@@ -108,6 +141,8 @@ async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | Non
         tuple(statements) if account else (),
         unchanged=frozenset(row["name"] for row in origins or ()),
         has_replica_role=any(row["Value"] in ("IDLE_SLAVE", "ACTIVE_SLAVE") for row in role),
+        account=account,
+        has_credentials_row=has_row,
     )
 
 

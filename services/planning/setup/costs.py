@@ -5,10 +5,12 @@ from __future__ import annotations
 PLUGINS = "none until they are used"
 OF_VARIABLE = {
     "binlog_format": "a statement that changes many rows writes a much larger binary log",
+    "gtid_strict_mode": "a replica on which an application has written stops replicating",
+    "sync_binlog": "one more disk sync for each group of commits, which slows the master and can make "
+    "replicas lag",
     "relay_log_info_repository": "a replica updates a system table with each transaction",
 }
 READ_ONLY = "applications that write to this replica get error 1290"
-SYNC_BINLOG = "one more disk sync for each group of commits, which slows the master and can make replicas lag"
 GTID_WARNINGS = "one line in the error log for each such statement"
 GTID_CONSISTENCY = (
     "transactions that update both InnoDB and MyISAM tables fail; so do, on older versions, "
@@ -25,8 +27,14 @@ ROUND_TRIP = "each commit waits for a round trip to a replica, which lowers writ
 SEMI_SYNC = f"{ROUND_TRIP}; commits hang while too few replicas are connected"
 LOWER_WAIT_COUNT = "a commit is on fewer replicas, because a successor would have no more to wait for"
 BOOTS_READ_ONLY = "after a restart, the master takes no writes until orchestray or you make it writable"
-POLICY = "orchestray overrides your semi-sync settings, and lets every suitable replica acknowledge"
-CONTINUING = (
-    "when the replica is lost, commits pause for about 5 s; they are then unprotected, and there is no "
-    "automatic failover, until a replica has caught up, or after a failover the old master has rejoined"
-)
+EVENTS = "after a restart, scheduled events run only with MoveScheduledEvents, or once you start them"
+CREDENTIALS = "any account with SELECT on that table can read the replication password"
+OF_KEY = {
+    "DurabilityPolicy": "orchestray overrides your semi-sync settings, and lets every suitable replica "
+    "acknowledge",
+    "OnLastReplicaLost": "when the replica is lost, commits pause for about 5 s; they are then unprotected, "
+    "and there is no automatic failover, until a replica has caught up, or after a failover the old master "
+    "has rejoined",
+    "RecoveryPeriodBlockSeconds": "a failover blocks the next one for a minute, not for an hour",
+}
+REBUILD = "a returning server with errant transactions is overwritten with a copy, once they are saved"

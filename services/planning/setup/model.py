@@ -13,10 +13,13 @@ from services.model.versions import Version
 
 __all__ = ["Action", "ServerSetup", "SetupGoal", "SetupStep", "merge_steps"]
 
+_RESET = "remove persisted values, which override the option file"
+
 
 class Action(str, Enum):
     SQL = "sql"
     OPTIONS = "options"  # lines for the option file
+    REMOVE_OPTIONS = "remove-options"  # names of options to delete from the option file
     CONFIGURATION = "configuration"  # keys for orchestray's configuration file
     RESTART = "restart"
     AWAIT_VALUE = "await-value"  # repeat a query until it returns the expected value
@@ -46,7 +49,13 @@ class SetupGoal:
     """Whether ``OnLastReplicaLost`` is ``continue``."""
     reopens_master: bool = False
     """The value of ``RecoverNonWriteableMaster``."""
-    needs_clone: bool = False
+    rejoin_policy: str = "none"
+    has_rebuild_processes: bool = False
+    credentials_query: str = ""
+    given_keys: frozenset[str] = frozenset()
+    """The keys that the operator has set. A plan never changes them."""
+    is_manual: bool = False
+    """Whether the operator asked for semi-sync by hand. A configured policy takes precedence."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +70,10 @@ class ServerSetup:
     """The variables that are known not to have been set since the server started."""
     has_replica_role: bool = False
     """Whether MariaDB was started with ``init_rpl_role = SLAVE``."""
+    account: str = ""
+    """The quoted name of orchestray's account."""
+    has_credentials_row: bool = False
+    """Whether that account can read a row from the recommended credentials table."""
 
     def boot_value(self, name: str) -> str | None:
         """Return the value after a restart with the same option file, or None if it is unknown."""
@@ -95,6 +108,12 @@ class ServerSetup:
     def replica_names(self) -> SemiSyncNames:
         loaded = (names for names in (NEW_NAMES, OLD_NAMES) if names.replica_enabled in self.variables)
         return next(loaded, self._names_to_install)
+
+    @property
+    def semi_sync_switches(self) -> list[str]:
+        """The ``rpl_semi_sync_…_enabled`` variables of the loaded plugins."""
+        names = (self.source_names.source_enabled, self.replica_names.replica_enabled)
+        return [name for name in names if name in self.variables]
 
     @property
     def _names_to_install(self) -> SemiSyncNames:
@@ -145,10 +164,15 @@ class ServerSetup:
         lines = (f"{name} = {value}" for name, value in values.items())
         return [
             SetupStep(Action.OPTIONS, text, (self.instance.key,), ("[mysqld]", *lines), cost=cost),
-            *self.sql(
-                "remove persisted values, which override the option file", self.reset_persisted(values)
-            ),
+            *self.sql(_RESET, self.reset_persisted(values)),
         ]
+
+    def without_options(self, names: Sequence[str]) -> list[SetupStep]:
+        """Return the steps that make the server start with the defaults of these options."""
+        text = "delete any line that sets these options from the option file, without a restart"
+        resets = [f"RESET PERSIST IF EXISTS {name}" for name in names if name in self.persisted]
+        step = SetupStep(Action.REMOVE_OPTIONS, text, (self.instance.key,), tuple(names))
+        return [step, *self.sql(_RESET, resets)] if names else []
 
     def await_status(self, name: str, expected: str) -> SetupStep:
         query = f"SHOW GLOBAL STATUS LIKE '{name.capitalize()}'"

@@ -3,23 +3,30 @@
 Option files are written before any restart, the master is never restarted, and its commits wait for
 acknowledgements only once enough replicas send them. Afterwards every server starts read-only, and a
 successor has the replicas that its commits wait for.
+
+A new ``DurabilityPolicy`` is added after the restarts, so that a running node does not interfere with them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from services.model.instance import Instance
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
 from services.planning.setup import costs
 from services.planning.setup.boot import boot_risks, truncates_by_semi_sync
+from services.planning.setup.configuration import (
+    can_acknowledge,
+    configuration_steps,
+    credentials_steps,
+    has_no_spare,
+    missing_keys,
+    rebuild_script_steps,
+)
 from services.planning.setup.gtid import gtid_steps
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep, merge_steps
 
 __all__ = ["grant_steps", "plan_setup", "why_no_plan", "why_policy_would_block"]
-
-_POLICY = '"DurabilityPolicy": "lossless"'
-_CONFIGURE = "add to the configuration, or to this cluster's ClusterSettings, and reload a running node"
 
 
 def grant_steps(master: Instance, servers: Sequence[ServerSetup]) -> list[SetupStep]:
@@ -59,7 +66,8 @@ def plan_setup(master: ServerSetup, replicas: Sequence[ServerSetup], goal: Setup
 def why_policy_would_block(master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal) -> str:
     """Warn about a policy that is not applied yet, which a rehearsal therefore cannot judge. Or return ""."""
     is_pending = goal.is_managed and not has_lossless_settings(master.instance)
-    if not is_pending or not _must_continue_alone(master, replicas, goal):
+    instances = [replica.instance for replica in replicas]
+    if not is_pending or goal.may_continue or not has_no_spare(master.instance, instances):
         return ""
     return (
         f"only one replica can acknowledge the commits of {master.instance.key}: once the DurabilityPolicy "
@@ -67,34 +75,21 @@ def why_policy_would_block(master: ServerSetup, replicas: Sequence[ServerSetup],
     )
 
 
-def _can_acknowledge(replica: Instance, master: Instance) -> bool:
-    is_complete = not replica.sql_delay_seconds and not replica.has_replication_filters
-    return replica.master_key == master.key and is_complete and not master.has_innodb_binlog
-
-
-def _count_able(master: ServerSetup, replicas: Sequence[ServerSetup]) -> int:
-    return sum(_can_acknowledge(replica.instance, master.instance) for replica in replicas)
-
-
-def _must_continue_alone(master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal) -> bool:
-    """Return whether the cluster needs ``OnLastReplicaLost``, as lossless semi-sync would have no spare."""
-    is_chosen = has_lossless_settings(master.instance) and len(replicas) > 1
-    return (
-        _count_able(master, replicas) == 1 and not is_chosen and not (goal.is_managed and goal.may_continue)
-    )
-
-
 class _Planner:
     def __init__(self, master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal) -> None:
         self._master, self._goal = master, goal
-        self._is_pair = _must_continue_alone(master, replicas, goal)
-        self._is_managed = goal.is_managed or self._is_pair  # only a policy lets a lone master continue
+        instances = [replica.instance for replica in replicas]
+        self._keys = missing_keys(master.instance, instances, goal)
+        self._adds_policy = "DurabilityPolicy" in self._keys
+        self._is_managed = goal.is_managed or self._adds_policy
+        self._lacks_spare = not self._is_managed and has_no_spare(master.instance, instances)
+        self._keeps_semi_sync = self._is_managed or self._lacks_spare
         # A replica must log in ROW format before its source does.
         self._replicas = sorted(replicas, key=lambda one: (-one.instance.replication_depth, one.instance.key))
         self._servers = (*self._replicas, master)
         self._to_restart = [replica for replica in self._replicas if self._needs_restart(replica.instance)]
         self._ackers = [replica for replica in self._replicas if self._should_acknowledge(replica.instance)]
-        self._sets_semi_sync = bool(self._ackers) and not self._is_managed
+        self._sets_semi_sync = bool(self._ackers) and not self._keeps_semi_sync
         self._risks = boot_risks(master, replicas, goal)
         # A successor has one replica fewer. Without a timeout, it would wait forever for that one.
         usable = len(self._ackers) - (0 if has_lossless_settings(master.instance) else 1)
@@ -111,9 +106,9 @@ class _Planner:
         is_working = has_lossless_settings(master) and (
             master.semi_sync_master_clients >= master.required_ack_count
         )
-        if self._is_managed or is_working:  # keep the choice that the policy or the DBA has made
+        if self._keeps_semi_sync or is_working:  # keep the choice that the policy or the DBA has made
             return replica.semi_sync_replica_enabled
-        return _can_acknowledge(replica, master)
+        return can_acknowledge(replica, master)
 
     def steps(self) -> list[SetupStep]:
         starts = [
@@ -124,27 +119,47 @@ class _Planner:
         ]
         online = [*self._plugins(), *self._settings(), *gtid_steps(self._master, self._replicas)]
         semi_sync = list(self._restarts_and_semi_sync())
-        policy = list(self._policy_for_a_pair())
-        if not (policy or online or semi_sync or self._risks):
-            return starts
-        lasting = [*self._syncing(), *self._option_files()]
-        return [*starts, *policy, *online, *lasting, *semi_sync, *self._last_steps()]
+        first, last = list(self._first_keys()), list(self._other_keys())
+        has_leftovers = any(map(self._enabled_at_boot, self._servers))
+        if not (self._adds_policy or online or semi_sync or self._risks or has_leftovers):
+            return [*starts, *first, *last, *self._spare_advice()]
+        lasting = [*self._lasting_settings(), *self._option_files(), *self._removals(self._replicas)]
+        ending = [*self._last_steps(), *self._spare_advice()]
+        return [*starts, *first, *online, *lasting, *semi_sync, *last, *ending]
 
-    def _policy_for_a_pair(self) -> Iterator[SetupStep]:
+    def _first_keys(self) -> Iterator[SetupStep]:
         """Come first, because a policy that is already set starts to block once the plugins are there."""
-        if self._is_pair:
-            text = (
-                "only one replica can acknowledge, so let orchestray manage semi-sync and commit without "
-                f"that replica when it must: {_CONFIGURE}"
-            )
-            keys, cost = ['"OnLastReplicaLost": "continue"'], costs.CONTINUING
-            if not self._goal.is_managed:
-                keys.insert(0, f"{_POLICY},")
+        if self._goal.is_managed and (value := self._keys.get("OnLastReplicaLost")):
+            text = "only one replica can acknowledge, so let the master commit without it when it must"
+            yield from configuration_steps({"OnLastReplicaLost": value}, text)
+
+    def _other_keys(self) -> Iterator[SetupStep]:
+        yield from credentials_steps(self._master, self._replicas, self._goal, self._keys)
+        yield from rebuild_script_steps(self._keys)
+        earlier = {"ReplicationCredentialsQuery", *(["OnLastReplicaLost"] if self._goal.is_managed else [])}
+        keys = {name: value for name, value in self._keys.items() if name not in earlier}
+        text, prices = "complete the recommended setup", []
+        if self._adds_policy:
+            text = "let orchestray manage semi-sync and restarts"
             if not has_lossless_settings(self._master.instance):
-                cost = f"{costs.ROUND_TRIP}; {cost}"
-            yield SetupStep(Action.CONFIGURATION, text, lines=tuple(keys), cost=cost)
+                may_continue = self._goal.may_continue or "OnLastReplicaLost" in keys
+                prices.append(costs.ROUND_TRIP if may_continue else costs.SEMI_SYNC)
+        if keys.get("RejoinPolicy") == "rebuild":
+            prices.append(costs.REBUILD)
+        yield from configuration_steps(keys, text, *prices)
+
+    def _spare_advice(self) -> Iterator[SetupStep]:
+        if self._lacks_spare:
+            text = (
+                "semi-sync by hand needs two replicas that can acknowledge, or a successor's commits hang: "
+                'add a replica, or set a DurabilityPolicy with "OnLastReplicaLost": "continue"; then run '
+                "this check again"
+            )
+            yield SetupStep(Action.MANUAL, text)
 
     def _plugins(self) -> Iterator[SetupStep]:
+        rebuilds = self._keys.get("RejoinPolicy", self._goal.rejoin_policy) == "rebuild"
+        needs_clone = rebuilds and not self._goal.has_rebuild_processes
         for server in () if self._master.instance.is_mariadb else self._servers:
             source, replica = server.source_names, server.replica_names
             sides = {source.source_enabled: source.source, replica.replica_enabled: replica.replica}
@@ -154,7 +169,7 @@ class _Planner:
                 if variable not in server.variables
             ]
             can_clone = server.is_mysql_since(8, 0, 17)
-            if self._goal.needs_clone and can_clone and "clone_valid_donor_list" not in server.variables:
+            if needs_clone and can_clone and "clone_valid_donor_list" not in server.variables:
                 statements.append("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")
             yield from server.sql("install the plugins", server.unlocked(statements), costs.PLUGINS)
 
@@ -171,25 +186,34 @@ class _Planner:
         for server in self._servers:
             wanted = self._channel_settings(server)
             statements = server.while_stopped(server.unlocked(server.changes(wanted)))
-            changed = (name for name, value in wanted.items() if server.variables.get(name) != value)
-            cost = "; ".join(costs.OF_VARIABLE[name] for name in changed if name in costs.OF_VARIABLE)
-            yield from server.sql("prepare for a change of roles", statements, cost)
+            yield from server.sql("prepare for a change of roles", statements, _cost_of(server, wanted))
         for replica in self._replicas:
             if not replica.instance.read_only:
                 text = "make sure that no application writes here, then refuse writes"
                 statement = replica.set_sql(replica.read_only_variable, "ON")
                 yield from replica.sql(text, [statement], costs.READ_ONLY)
 
-    def _syncing(self) -> Iterator[SetupStep]:
+    def _binlog_settings(self, server: ServerSetup) -> dict[str, str]:
+        """Return the settings that every plan includes, but that alone are no reason for one."""
+        wanted = {} if server.instance.has_innodb_binlog else {"sync_binlog": "1"}
+        if self._is_managed and server.instance.is_mariadb:
+            wanted |= {} if "binlog_format" in self._channel_settings(server) else {"binlog_format": "ROW"}
+            if not any(replica.instance.gtid_errant for replica in self._replicas):  # it could stop them
+                wanted["gtid_strict_mode"] = "ON"
+        return wanted
+
+    def _lasting_settings(self) -> Iterator[SetupStep]:
         for server in self._servers:
-            text = "make the binary log survive a power loss"
-            yield from server.sql(text, server.changes(_sync_settings(server)), costs.SYNC_BINLOG)
+            wanted = self._binlog_settings(server)
+            text = "make the binary log reliable, also after a power loss"
+            yield from server.sql(text, server.changes(wanted), _cost_of(server, wanted))
 
     def _option_files(self) -> Iterator[SetupStep]:
         """List current values too, because they may have been set only with SET GLOBAL."""
         for server in self._servers:
             instance, values = server.instance, dict[str, str]()
-            if server is self._master or server in self._to_restart:
+            logs_updates = instance.log_bin_enabled and instance.log_replica_updates_enabled
+            if server is self._master or server in self._to_restart or logs_updates:
                 values |= {} if instance.log_bin_enabled else {"log_bin": "binlog"}
                 values[f"log_{'replica' if server.is_mysql_since(8, 0, 26) else 'slave'}_updates"] = "ON"
             if not instance.is_mariadb:
@@ -197,22 +221,44 @@ class _Planner:
             if server.is_mysql_since(5, 7) and not server.is_mysql_since(8):
                 values["master_info_repository"] = "TABLE"
                 values["relay_log_info_repository"] = server.variables["relay_log_info_repository"]
-            values |= self._channel_settings(server) | _sync_settings(server)
+            values |= self._channel_settings(server) | self._binlog_settings(server)
+            is_new = server is self._master and not instance.log_replica_updates_enabled
+            prices = [costs.MASTER_LOGS_UPDATES] if is_new else []
+            if self._is_managed and instance.is_mariadb:
+                values["event_scheduler"] = "OFF"  # events can write despite read_only
+                prices += [costs.EVENTS] if server is self._master and instance.event_scheduler else []
             if server is not self._master:
                 values[server.read_only_variable] = "ON"
-                values[server.source_names.source_enabled] = "OFF"  # it would block the SQL thread
-            values |= self._semi_sync_options(server)
-            is_new = server is self._master and not instance.log_replica_updates_enabled
+            values |= {} if self._is_managed else self._semi_sync_options(server)
             text = "add these lines at the end of the option file, without a restart"
-            yield from server.options(text, values, costs.MASTER_LOGS_UPDATES if is_new else "")
+            yield from server.options(text, values, "; ".join(prices))
 
     def _semi_sync_options(self, server: ServerSetup) -> dict[str, str]:
         name, values = server.replica_names.replica_enabled, dict[str, str]()
+        if server is not self._master:
+            values[server.source_names.source_enabled] = "OFF"  # it would block the SQL thread
         if self._sets_semi_sync and (server is self._master or server in self._ackers):
-            values = {name: "ON", **self._lossless_settings(server)}
-        if server.instance.is_mariadb and (server is self._master or self._is_managed):
+            values |= {name: "ON", **self._lossless_settings(server)}
+        if server.instance.is_mariadb and server is self._master:
             values[name] = "OFF"  # or a master can truncate its binary log after a crash (MDEV-33465)
         return values
+
+    def _enabled_at_boot(self, server: ServerSetup) -> list[str]:
+        """Return the semi-sync variables that are known to start as ON, although a policy is to set them."""
+        names = server.semi_sync_switches if self._is_managed else []
+        return [name for name in names if server.boot_value(name) == "ON"]
+
+    def _removals(self, servers: Sequence[ServerSetup]) -> Iterator[SetupStep]:
+        """Under a policy, an option that depends on the role is wrong after the next change of master."""
+        for server in servers if self._is_managed else ():
+            names = server.semi_sync_switches
+            if server.instance.is_mariadb:
+                names += ["init_rpl_role"] if server.has_replica_role else []
+            elif server.instance.relay_log_recovery:
+                names.append("relay_log_recovery")
+            yield from server.without_options(names)
+        for server in servers:
+            yield from self._confirmation(server)
 
     def _lossless_settings(self, server: ServerSetup) -> dict[str, str]:
         names = server.source_names
@@ -238,7 +284,7 @@ class _Planner:
             yield from master.sql(text, [f"SET GLOBAL {master.source_names.source_enabled} = OFF"])
         for replica in self._to_restart:
             yield SetupStep(Action.RESTART, "restart the server", (replica.instance.key,), cost=costs.RESTART)
-            if replica in self._ackers and self._is_managed:
+            if replica in self._ackers and self._keeps_semi_sync:
                 yield from _acknowledge(replica)
             yield from replica.sql("make sure that replication runs", [f"START {replica.replica_word}"])
             yield replica.await_replication()
@@ -252,7 +298,7 @@ class _Planner:
         yield from (replica.await_replication() for replica in self._ackers)
         yield from (one.await_status(one.replica_names.replica_status, "ON") for one in self._ackers)
         enable = f"SET GLOBAL {names.source_enabled} = ON"
-        if self._is_managed and not has_lossless_settings(master.instance):  # the policy does the rest
+        if self._keeps_semi_sync and not has_lossless_settings(master.instance):  # a policy does the rest
             yield from master.sql("resume semi-sync", [enable], costs.ROUND_TRIP)
             return
         statements = [*master.changes(self._lossless_settings(master)), enable]
@@ -273,9 +319,9 @@ class _Planner:
             text = "add this too, so that the server takes no writes if it restarts after a failover"
             values |= {names.source_enabled: "ON"} if self._sets_semi_sync else {}
         yield from master.options(text, values, costs.BOOTS_READ_ONLY)
-        yield from self._confirmation()
+        yield from self._removals([master])  # until it starts read-only, semi-sync at boot protects it
         if not self._is_managed and (duties := "; and ".join(self._duties())):
-            yield self._hand_over(duties)
+            yield SetupStep(Action.MANUAL, f"from now on, {duties}")
 
     def _duties(self) -> Iterator[str]:
         """Describe what a DBA has to do from now on, and a policy would do instead."""
@@ -292,28 +338,26 @@ class _Planner:
                 "the old and the new master"
             )
 
-    def _hand_over(self, duties: str) -> SetupStep:
-        if (
-            _count_able(self._master, self._replicas) < 2
-        ):  # under a policy, the successor's commits would hang
-            return SetupStep(Action.MANUAL, f"from now on, {duties}")
-        text = f"let orchestray manage semi-sync and restarts: {_CONFIGURE}. If you skip this, then {duties}"
-        return SetupStep(Action.CONFIGURATION, text, lines=(_POLICY,), cost=costs.POLICY)
-
-    def _confirmation(self) -> list[SetupStep]:
-        """Without this, the next check would judge the master by the option file that it started with."""
-        master = self._master
-        names = [master.read_only_variable] if master.boots_writable else []
-        names += [master.replica_names.replica_enabled] if truncates_by_semi_sync(master) else []
+    def _confirmation(self, server: ServerSetup) -> list[SetupStep]:
+        """Without this, the next check would judge the server by the option file that it started with."""
+        names = [name for name in server.semi_sync_switches if self._is_managed and _started_on(server, name)]
+        if server is self._master:
+            names += [server.read_only_variable] if server.boots_writable else []
+            names += [server.replica_names.replica_enabled] if truncates_by_semi_sync(server) else []
         text = "tell the next check that the option file has changed; no value changes"
-        return master.sql(text, [master.confirm_sql(name) for name in names])
+        return server.sql(text, [server.confirm_sql(name) for name in dict.fromkeys(names)])
 
 
-def _sync_settings(server: ServerSetup) -> dict[str, str]:
-    return {} if server.instance.has_innodb_binlog else {"sync_binlog": "1"}
+def _started_on(server: ServerSetup, name: str) -> bool:
+    return name in server.unchanged and server.variables[name] == "ON"
+
+
+def _cost_of(server: ServerSetup, wanted: Mapping[str, str]) -> str:
+    changed = (name for name, value in wanted.items() if server.variables.get(name) != value)
+    return "; ".join(costs.OF_VARIABLE[name] for name in changed if name in costs.OF_VARIABLE)
 
 
 def _acknowledge(replica: ServerSetup) -> list[SetupStep]:
     reconnect = [f"{verb} {replica.replica_word} IO_THREAD" for verb in ("STOP", "START")]
-    enable = replica.set_sql(replica.replica_names.replica_enabled, "ON")
+    enable = f"SET GLOBAL {replica.replica_names.replica_enabled} = ON"
     return replica.sql("acknowledge the master's commits", [enable, *reconnect], costs.ACKNOWLEDGING)

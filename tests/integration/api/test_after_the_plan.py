@@ -1,18 +1,26 @@
 """After the plan of ``orchestray check``, the master restarts, crashes, is replaced, and returns."""
 
 import json
+import re
 from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from services.sandbox.topology import TopologySpec
-from tests.integration.api.check_command import check
-from tests.support.changes.dba_actions import is_writable, rows_of, run_command, stays_read_only
-from tests.support.changes.healing import SelfHealingCluster
+from tests.integration.api.check_command import (
+    add_options,
+    check,
+    minimal_settings,
+    remove_options,
+    with_password,
+)
+from tests.support.changes.dba_actions import is_writable, rows_of, run_command, stays_read_only, take_over
+from tests.support.changes.healing import SelfHealingCluster, copy_hook
 from tests.support.mysql.servers import Stage
 
 pytestmark = pytest.mark.long
 UNMANAGED = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "none", "RebuildProcesses": []}
+SEMI_SYNC_SWITCH = re.compile(r"rpl.semi.sync.[a-z]+.enabled")
 
 
 @contextmanager
@@ -26,9 +34,19 @@ def ordinary_cluster(server_binary, replicas, **spec):
         yield cluster
 
 
-def check_report(cluster, settings, folder):
-    (report,) = json.loads(check(folder, cluster.settings(**settings), "--json")[1])["Clusters"]
+def check_report(cluster, settings, folder, *options):
+    status, text = check(folder, minimal_settings(cluster.topology, **settings), "--json", *options)
+    (report,) = json.loads(text)["Clusters"]
+    assert status == bool(report["Problems"])
     return report
+
+
+def start_node(cluster, settings):
+    """Start a node with these settings, and with local commands for the rebuild script's ssh and systemd."""
+    hook = (
+        {"RebuildProcesses": copy_hook(cluster.topology.folder)} if settings.get("RebuildProcesses") else {}
+    )
+    return cluster.start_node(**UNMANAGED | settings | hook)
 
 
 def problems(report):
@@ -43,14 +61,19 @@ def follow_plan(cluster, plan):
             keys |= json.loads(f"{{{''.join(step['Lines'])}}}")
         for server in map(servers.get, step["Servers"]):
             execute_step(cluster, server, step)
+        if cluster.writers:
+            cluster.wait_for_write()
     return keys
 
 
 def execute_step(cluster, server, step):
     action, lines = step["Action"], step["Lines"]
     if action == "options":
-        server.options |= dict(line.split(" = ") for line in lines[1:])
-        server.write_configuration()
+        add_options(server, lines)
+    elif action == "remove-options":
+        remove_options(server, lines)
+    elif action == "manual":
+        server.execute(*with_password(cluster.topology, lines))
     elif action == "await-value":
         cluster.until(lambda: server.query(lines[0])[0]["Value"] == step["Expected"])
     elif action == "await-replication":
@@ -97,14 +120,16 @@ def unacknowledged_commits(server):
 def test_no_acknowledged_write_is_lost_and_writes_resume(server_binary, replicas, policy, tmp_path):
     with ordinary_cluster(server_binary, replicas) as cluster:
         old, *others = cluster.servers
-        settings = UNMANAGED | ({"DurabilityPolicy": "lossless"} if policy == "beforehand" else {})
-        before = check_report(cluster, settings, tmp_path)
+        settings = {"DurabilityPolicy": "lossless"} if policy == "beforehand" else {}
+        options = ["--manual-semi-sync"] if policy == "declined" else []
+        before = check_report(cluster, settings, tmp_path, *options)
         assert before["Problems"] and "sync_relay_log" not in str(before)
         keys = follow_plan(cluster, before["Plan"])
-        settings |= {} if policy == "declined" else keys
-        cluster.start_node(**settings).write_everywhere()
+        assert bool(keys) is (policy != "declined")
+        settings |= keys
+        start_node(cluster, settings).write_everywhere()
         await_lossless(cluster, old)
-        after = check_report(cluster, settings, tmp_path)
+        after = check_report(cluster, settings, tmp_path, *options)
         assert (after["Problems"], after["Plan"]) == ([], []) and "lossless" in after["Summary"]
         assert "sync_relay_log" not in str([after, cluster.rehearsal(old), cluster.findings(old)])
 
@@ -130,10 +155,65 @@ def test_no_acknowledged_write_is_lost_and_writes_resume(server_binary, replicas
         assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(new)
 
 
+@pytest.mark.parametrize("semi_sync", [None, "lossless"], ids=["asynchronous", "by hand"])
+def test_the_old_master_replicates_after_a_takeover_and_a_restart(server_binary, semi_sync, tmp_path):
+    with ordinary_cluster(server_binary, 2, semi_sync=semi_sync) as cluster:
+        old, new, _ = cluster.servers
+        if semi_sync:
+            by_hand = check_report(cluster, {}, tmp_path, "--manual-semi-sync")
+            assert (by_hand["Problems"], by_hand["Plan"]) == ([], [])
+        if semi_sync and not cluster.is_mariadb:
+            old.execute(f"SET PERSIST {old.flavour.semi_sync_source.replace('-', '_')} = ON")
+        cluster.write()
+        before = check_report(cluster, {}, tmp_path)
+        assert bool(before["Problems"]) is not bool(semi_sync)
+
+        settings = follow_plan(cluster, before["Plan"])
+        assert (settings["DurabilityPolicy"], settings["RejoinPolicy"]) == ("lossless", "rebuild")
+        for server in cluster.servers:
+            assert not SEMI_SYNC_SWITCH.search(server.configuration_file.read_text())
+        after = check_report(cluster, settings, tmp_path)
+        assert (after["Problems"], after["Plan"]) == ([], [])
+        start_node(cluster, settings).wait_settled()
+        after = check_report(cluster, settings, tmp_path)
+        assert (after["Problems"], after["Plan"]) == ([], []) and "will be refused" not in str(after["Notes"])
+
+        take_over(cluster, old, new)
+        assert cluster.wait_settled() is new
+        with cluster.node_down():  # a node would repair a wrong option file's effect
+            old.restart()
+            assert not is_writable(old) and not cluster.is_semi_sync_source(old)
+            for _ in range(2):  # a blocked SQL thread shows at its second commit at the latest
+                cluster.wait_for_write()
+                row = cluster.writers.acknowledged[-1][0]
+                cluster.until(lambda row=row: row in rows_of(old))
+        cluster.wait_settled()
+
+        cluster.supervise(old)  # CLONE restarts the server
+        run_command(cluster, "rebuild", "-i", old.key, "--confirm")
+        cluster.until(
+            lambda: [run for run in cluster.operations("rebuild") if run["State"] != "running"], 100
+        )
+        assert [run["State"] for run in cluster.operations("rebuild")] == ["done"]
+        cluster.wait_settled()
+        cluster.assert_no_data_loss()
+
+
+def test_under_a_policy_the_plan_removes_semi_sync_that_a_server_started_with(server_binary, tmp_path):
+    with ordinary_cluster(server_binary, 2, semi_sync="lossless") as cluster:
+        settings = {"DurabilityPolicy": "lossless", "RejoinPolicy": "auto", "RecoveryPeriodBlockSeconds": 600}
+        keys = follow_plan(cluster, check_report(cluster, settings, tmp_path)["Plan"])
+        assert list(keys) == ["ReplicationCredentialsQuery"] * cluster.is_mariadb
+        for server in cluster.servers:
+            assert not SEMI_SYNC_SWITCH.search(server.configuration_file.read_text())
+        after = check_report(cluster, settings | keys, tmp_path)
+        assert (after["Problems"], after["Plan"]) == ([], [])
+
+
 def test_a_pair_still_fails_over_if_the_configuration_step_is_skipped(server_binary, tmp_path):
     with ordinary_cluster(server_binary, 1) as cluster:
-        follow_plan(cluster, check_report(cluster, UNMANAGED, tmp_path)["Plan"])
-        assert "can lose acknowledged writes" in problems(check_report(cluster, UNMANAGED, tmp_path))[0]
+        follow_plan(cluster, check_report(cluster, {}, tmp_path)["Plan"])
+        assert "can lose acknowledged writes" in problems(check_report(cluster, {}, tmp_path))[0]
         cluster.start_node(**UNMANAGED).write_everywhere()
         cluster.wait_for_write()
         cluster.servers[0].kill()
@@ -191,13 +271,16 @@ def test_persisted_values_that_override_the_option_file_are_found_and_removed(my
 def test_a_mariadb_master_that_truncates_its_binary_log_is_reported_and_loses_nothing(mariadbd, tmp_path):
     with ordinary_cluster(mariadbd, 2, semi_sync="lossless", options={"init-rpl-role": "SLAVE"}) as cluster:
         old, *replicas = cluster.servers
-        report = check_report(cluster, UNMANAGED, tmp_path)
+        settings = {"RejoinPolicy": "none"}
+        report = check_report(cluster, settings, tmp_path)
         assert "init_rpl_role" in problems(report)[0] and "lossless" not in report["Summary"]
-        settings = UNMANAGED | follow_plan(cluster, report["Plan"])
+        settings |= follow_plan(cluster, report["Plan"])
+        assert "init-rpl-role" not in old.options
+        old.options["init-rpl-role"] = "SLAVE"  # as if that step had been skipped
         report = check_report(cluster, settings, tmp_path)
         assert problems(report) == [] and "init_rpl_role" in str(report["Notes"])
 
-        cluster.start_node(**settings).write_everywhere()
+        start_node(cluster, settings).write_everywhere()
         await_lossless(cluster, old)
         cluster.await_record(*cluster.servers)
         with without_failover(cluster, old):

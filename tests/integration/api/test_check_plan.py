@@ -9,18 +9,19 @@ import pytest
 
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
-from tests.integration.api.check_command import check
+from tests.integration.api.check_command import (
+    add_options,
+    check,
+    minimal_settings,
+    remove_options,
+    with_password,
+)
 from tests.support.mysql.writing_client import writing
-from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.long
 
 _STEP = re.compile(r"^    \d+\. (?:on (.+?): )?(.+)\n((?: {9}.+\n)*)", re.MULTILINE)
-
-
-def long(*values):
-    return pytest.param(*values, marks=pytest.mark.long)
 
 
 @contextmanager
@@ -71,8 +72,9 @@ def await_replication(server, client):
 
 def execute_step(server, text, lines, client):
     if lines[:1] == ["[mysqld]"]:
-        server.options |= dict(line.split(" = ") for line in lines[1:])
-        server.write_configuration()
+        add_options(server, lines)
+    elif text.startswith("delete any line"):
+        remove_options(server, lines)
     elif text == "restart the server":
         server.stop()
         await_writes(client)
@@ -90,9 +92,10 @@ def follow_plan(report, topology, client):
     servers, keys = {str(server.key): server for server in topology.servers}, {}
     for names, text, block in _STEP.findall(report):
         assert "orchestray -c" not in block, "client commands need a running node"
-        keys |= {} if names else json.loads(f"{{{block}}}")
+        keys |= json.loads(f"{{{block}}}") if "add to the configuration" in text else {}
+        lines = with_password(topology, [line.strip() for line in block.splitlines()])
         for name in filter(None, names.split(", ")):
-            execute_step(servers[name], text, [line.strip() for line in block.splitlines()], client)
+            execute_step(servers[name], text, lines, client)
             await_writes(client)
     return keys
 
@@ -100,10 +103,10 @@ def follow_plan(report, topology, client):
 @pytest.mark.parametrize(
     ("version", "replicas", "policy"),
     [
-        ("mariadb", 2, "unmanaged"),
-        *(long(version, 2, "unmanaged") for version in ("5.7", "8.0", "9")),
-        *(long(version, 1, "unmanaged") for version in ("5.7", "mariadb")),
-        *(long(version, 2, "lossless") for version in ("9", "mariadb")),
+        *((version, 2, "from the plan") for version in ("5.7", "8.0", "9", "mariadb")),
+        *((version, 1, "from the plan") for version in ("5.7", "mariadb")),
+        *((version, 2, "declined") for version in ("5.7", "8.0", "9", "mariadb")),
+        *((version, 2, "beforehand") for version in ("9", "mariadb")),
     ],
 )
 def test_following_the_plan_twice_prepares_a_bare_cluster_without_failed_writes(
@@ -113,34 +116,33 @@ def test_following_the_plan_twice_prepares_a_bare_cluster_without_failed_writes(
         bare_cluster(version, replicas) as topology,
         writing([topology.master], topology.accounts.application) as client,
     ):
-        settings = settings_of(
-            topology.accounts.orchestray,
-            topology.master,
-            DurabilityPolicy=policy,
-            RejoinPolicy="none" if policy == "unmanaged" else "rebuild",
+        settings = minimal_settings(topology)
+        settings |= (
+            {"DurabilityPolicy": "lossless", "RejoinPolicy": "rebuild"} if policy == "beforehand" else {}
         )
-        for _ in range(2):
-            status, report = check(tmp_path, settings)
+        options = ["--manual-semi-sync"] if policy == "declined" else []
+        for _ in range(2):  # the first plan has only the grants that reveal the replicas
+            status, report = check(tmp_path, settings, *options)
             assert status == 1 and "has no replicas" not in report, report
             assert version != "5.7" or "log_replica_updates" not in report
-            keys = follow_plan(report, topology, client)
-            settings |= keys if replicas == 1 else {}  # with more replicas, a policy is optional
+            settings |= follow_plan(report, topology, client)
             for replica in topology.replicas:
                 await_replication(replica, client)
         for replica in topology.replicas:  # the settings must survive a restart
             replica.restart()
             await_replication(replica, client)
 
-        status, after = check(tmp_path, settings)
+        assert ("DurabilityPolicy" in settings) is (policy != "declined")
+        status, after = check(tmp_path, settings, *options)
         assert "plan:" not in after, report + after
         assert status == 0, after
-        assert version == "mariadb" or "replication account" not in after
+        assert (version, policy) == ("mariadb", "declined") or "replication account" not in after
         rows = client.acknowledged[topology.master.port][:]
         assert rows == list(range(1, len(rows) + 1)), "a write failed"
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
-@pytest.mark.parametrize("policy", ["unmanaged", "lossless"])
+@pytest.mark.parametrize("policy", [None, "unmanaged", "lossless"])
 def test_restarts_do_not_block_semi_sync_that_was_enabled_with_set_global(replicas, policy, tmp_path):
     with (
         bare_cluster("mariadb", replicas, grants=()) as topology,
@@ -153,7 +155,7 @@ def test_restarts_do_not_block_semi_sync_that_was_enabled_with_set_global(replic
             "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC",
             "SET GLOBAL rpl_semi_sync_master_enabled = ON",
         )
-        settings = settings_of(topology.accounts.orchestray, topology.master, DurabilityPolicy=policy)
+        settings = minimal_settings(topology, **({"DurabilityPolicy": policy} if policy else {}))
 
         follow_plan(check(tmp_path, settings)[1], topology, client)
 

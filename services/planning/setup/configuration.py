@@ -1,0 +1,115 @@
+"""Chooses the configuration keys that a cluster lacks for the recommended setup, and the steps to add."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from services.model.instance import Instance
+from services.model.topology.merging import has_lossless_settings
+from services.model.versions import Version
+from services.planning.setup import costs
+from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
+
+__all__ = [
+    "CREDENTIALS_QUERY",
+    "CREDENTIALS_TABLE",
+    "can_acknowledge",
+    "configuration_steps",
+    "credentials_steps",
+    "has_no_spare",
+    "missing_keys",
+    "rebuild_script_steps",
+]
+
+CREDENTIALS_TABLE = "meta.replication"
+CREDENTIALS_QUERY = f"SELECT user, password FROM {CREDENTIALS_TABLE}"  # noqa: S608
+_COLUMNS = "user VARCHAR(80) PRIMARY KEY, password VARCHAR(80)"
+_REBUILD_SCRIPT = "/usr/local/bin/mariadb-rebuild"
+_RELOAD = "and reload a running node"
+
+
+def can_acknowledge(replica: Instance, master: Instance) -> bool:
+    is_complete = not replica.sql_delay_seconds and not replica.has_replication_filters
+    return replica.master_key == master.key and is_complete and not master.has_innodb_binlog
+
+
+def has_no_spare(master: Instance, replicas: Sequence[Instance]) -> bool:
+    """Return whether only one replica can acknowledge, unless lossless semi-sync already runs with more."""
+    is_chosen = has_lossless_settings(master) and len(replicas) > 1
+    return _count_able(master, replicas) == 1 and not is_chosen
+
+
+def _count_able(master: Instance, replicas: Sequence[Instance]) -> int:
+    return sum(can_acknowledge(replica, master) for replica in replicas)
+
+
+def missing_keys(master: Instance, replicas: Sequence[Instance], goal: SetupGoal) -> dict[str, Any]:
+    """Return the recommended keys that the configuration does not set. Semi-sync by hand needs none."""
+    able = _count_able(master, replicas)
+    if not goal.is_managed and (goal.is_manual or "DurabilityPolicy" in goal.given_keys or not able):
+        return {}
+    keys: dict[str, Any] = {}
+    if not goal.is_managed:
+        keys["DurabilityPolicy"] = "lossless"
+    if has_no_spare(master, replicas) or (able == 1 and not goal.is_managed):
+        keys["OnLastReplicaLost"] = "continue"
+    can_clone = not master.is_mariadb and Version.parse(master.version).numbers >= (8, 0, 17)
+    can_use_script = master.is_mariadb and "RebuildProcesses" not in goal.given_keys
+    if "RejoinPolicy" not in goal.given_keys:
+        can_rebuild = can_clone or can_use_script or goal.has_rebuild_processes
+        keys["RejoinPolicy"] = "rebuild" if can_rebuild else "auto"
+    if can_use_script and keys.get("RejoinPolicy", goal.rejoin_policy) == "rebuild":
+        keys["RebuildProcesses"] = (_REBUILD_SCRIPT,)
+    if "RecoveryPeriodBlockMinutes" not in goal.given_keys:
+        keys["RecoveryPeriodBlockSeconds"] = 60
+    if master.is_mariadb or len(replicas) == 1:  # the survivor of a pair has no replica to copy from
+        keys["ReplicationCredentialsQuery"] = CREDENTIALS_QUERY
+    return {name: value for name, value in keys.items() if name not in goal.given_keys}
+
+
+def configuration_steps(keys: Mapping[str, Any], text: str, *first_costs: str) -> Iterator[SetupStep]:
+    """Yield a step that adds keys which can be set per cluster, if there are any."""
+    if keys:
+        text += f": add to the configuration, or to this cluster's ClusterSettings, {_RELOAD}"
+        cost = "; ".join([*first_costs, *filter(None, map(costs.OF_KEY.get, keys))])
+        yield SetupStep(Action.CONFIGURATION, text, lines=_json_lines(keys), cost=cost)
+
+
+def credentials_steps(
+    master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal, keys: Mapping[str, Any]
+) -> Iterator[SetupStep]:
+    """Yield the steps for the credentials table, also if the key was set for another cluster's sake."""
+    name = "ReplicationCredentialsQuery"
+    if keys.get(name, goal.credentials_query) == CREDENTIALS_QUERY and not master.has_credentials_row:
+        statements = [
+            "CREATE DATABASE IF NOT EXISTS meta",
+            f"CREATE TABLE IF NOT EXISTS {CREDENTIALS_TABLE} ({_COLUMNS})",
+            *([f"GRANT SELECT ON {CREDENTIALS_TABLE} TO {master.account}"] if master.account else []),
+        ]
+        text = "create a table for the replication account, which takeovers and rejoins need"
+        yield from master.sql(text, master.unlocked(statements), costs.CREDENTIALS)
+        user = next(filter(None, (replica.instance.replication_user for replica in replicas)), "USER")
+        quoted = user.replace("'", "''")
+        insert = f"REPLACE INTO {CREDENTIALS_TABLE} VALUES ('{quoted}', 'PASSWORD')"  # noqa: S608
+        text = "run this with the replication account's password in place of PASSWORD"
+        lines = tuple(f"{statement};" for statement in master.unlocked([insert]))
+        yield SetupStep(Action.MANUAL, text, (master.instance.key,), lines)
+    if name in keys:
+        text = f"once every cluster has the table {CREDENTIALS_TABLE}, add to the configuration, {_RELOAD}"
+        yield SetupStep(Action.CONFIGURATION, text, lines=_json_lines({name: keys[name]}))
+
+
+def rebuild_script_steps(keys: Mapping[str, Any]) -> Iterator[SetupStep]:
+    if "RebuildProcesses" in keys:
+        text = (
+            "install the rebuild script on each orchestray host; it needs ssh as root to the servers, and "
+            "mariadb-backup on them (docs/operate/rebuild.md)"
+        )
+        lines = (f"orchestray template mariadb-rebuild >{_REBUILD_SCRIPT}", f"chmod 755 {_REBUILD_SCRIPT}")
+        yield SetupStep(Action.MANUAL, text, lines=lines)
+
+
+def _json_lines(keys: Mapping[str, Any]) -> tuple[str, ...]:
+    return tuple(",\n".join(f'"{name}": {json.dumps(value)}' for name, value in keys.items()).splitlines())
