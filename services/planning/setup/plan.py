@@ -349,7 +349,8 @@ class _Planner:
 
 
 def _started_on(server: ServerSetup, name: str) -> bool:
-    return name in server.unchanged and server.variables[name] == "ON"
+    """Return whether the next check would take ON for the boot value, as it can even after RESET PERSIST."""
+    return (name in server.unchanged or name in server.persisted) and server.variables[name] == "ON"
 
 
 def _cost_of(server: ServerSetup, wanted: Mapping[str, str]) -> str:

@@ -111,6 +111,7 @@ def test_semi_sync_by_hand_is_removed_from_the_master_only_once_it_starts_read_o
         assert lines(plan, Action.REMOVE_OPTIONS, name) == [source, acknowledges]
         assert f"RESET PERSIST IF EXISTS {persisted}" in lines(plan, Action.SQL, name)
     assert "SET PERSIST rpl" not in str(plan).replace("RESET PERSIST", "")
+    assert own.confirm_sql(source) in plan[-1].lines
     order = ("restart the server", "DurabilityPolicy", "super_read_only = ON", "delete any line")
     positions = [position(plan, text) for text in order]
     assert positions == sorted(set(positions))
