@@ -28,6 +28,7 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.node.health_warnings import access_warnings
+from services.node.rewind_survey import rewind_notes
 from services.node.setup_survey import SetupPlan, read_setup_plan
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 from services.node.survey import survey
@@ -165,6 +166,11 @@ def _cluster_reports(
                 *([exempt.warning[0].upper() + exempt.warning[1:]] if exempt.missing_grant else []),
                 *_missing_key_notes(cluster, master, settings),
                 *asyncio.run(_rebuild_notes(cluster, master, settings)),
+                *asyncio.run(
+                    rewind_notes(
+                        topology.instances_of(cluster), settings_for(settings, cluster.name, cluster.alias)
+                    )
+                ),
             ],
         }
 

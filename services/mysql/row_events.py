@@ -139,7 +139,7 @@ class _Parser:
         body.take(status_bytes + schema_bytes + 1)
         text = body.rest()
         if text == b"COMMIT" or text.startswith(b"ROLLBACK"):
-            raise self._refusal("may have changed a table without transactions, such as MyISAM")
+            raise self._refusal("may have changed a sequence, or a table of another engine such as MyISAM")
         if text != b"BEGIN" and not text.startswith(b"SAVEPOINT "):
             raise self._refusal(
                 "is an XA transaction" if text.startswith(b"XA ") else f"is DDL, or {_STATEMENT}"
@@ -190,15 +190,21 @@ def decompress_payload(event: bytes, max_bytes: int) -> bytes:
         raise UnreadableEventError("a compressed transaction is damaged") from None
 
 
-def undo_statements(log: ParsedLog, *, mariadb: bool) -> tuple[str, list[str]]:
-    """Return the statement that declares the format, and those that undo the rows, newest first."""
+def undo_statements(log: ParsedLog, *, mariadb: bool, max_bytes: int) -> tuple[str, list[str]]:
+    """Return the statement that declares the format, and those that undo the rows, newest first.
+
+    A statement exceeds ``max_bytes`` only if a single event does.
+    """
     changes = [change for transaction in log.transactions for change in transaction.changes]
     kinds = _V1_ROWS if mariadb else _V2_ROWS
-    statements = [
-        _binlog_statement(_with_checksum(rows[0].table_map), _with_checksum(_inverse_event(rows, kinds)))
-        for rows in _batches(reversed(changes))
-    ]
-    return _binlog_statement(_with_checksum(log.format_event[:-_CHECKSUM_BYTES])), statements
+    packets: list[bytearray] = []
+    for rows in _batches(reversed(changes)):
+        events = _with_checksum(rows[0].table_map) + _with_checksum(_inverse_event(rows, kinds))
+        if not packets or (len(packets[-1]) + len(events)) * 4 // 3 > max_bytes:
+            packets.append(bytearray())
+        packets[-1] += events
+    declaration = _binlog_statement(_with_checksum(log.format_event[:-_CHECKSUM_BYTES]))
+    return declaration, list(map(_binlog_statement, packets))
 
 
 def _batches(changes: Iterable[RowChange]) -> Iterator[Sequence[RowChange]]:
@@ -238,5 +244,5 @@ def _with_checksum(event: bytes) -> bytes:
     return sized + struct.pack("<I", zlib.crc32(sized))
 
 
-def _binlog_statement(*events: bytes) -> str:
-    return f"BINLOG '{base64.b64encode(b''.join(events)).decode()}'"
+def _binlog_statement(events: bytes | bytearray) -> str:
+    return f"BINLOG '{base64.b64encode(events).decode()}'"

@@ -18,7 +18,7 @@ from services.mysql.privileges import (
     missing_feature_privileges,
     missing_privileges,
 )
-from services.node.feature_grants import rebuild_features
+from services.node.feature_grants import rebuild_features, rewind_features
 from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
 from services.planning.setup.configuration import CREDENTIALS_QUERY, CREDENTIALS_TABLE, missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
@@ -165,5 +165,6 @@ def _tables_to_read(version: str, settings: Settings) -> dict[str, str]:
 
 
 def _rebuild_privileges(version: str, grants: Sequence[Row], settings: Settings) -> list[str]:
-    features = rebuild_features(settings)
-    return [name for feature, name in missing_feature_privileges(version, grants) if feature in features]
+    features = (*rebuild_features(settings), *rewind_features(settings))
+    missing = missing_feature_privileges(version, grants)
+    return list(dict.fromkeys(name for feature, name in missing if feature in features))

@@ -104,6 +104,7 @@ def healing_settings(kind: str) -> dict[str, Any]:
         "DurabilityPolicy": "lossless",
         "OnLastReplicaLost": "continue",
         "RejoinPolicy": "auto" if kind == MARIADB.name else "rebuild",
+        "RejoinByRewind": True,
         "RecoveryPeriodBlockSeconds": 1,
         "ReplicationCredentialsQuery": MARIADB.account_query,
     }

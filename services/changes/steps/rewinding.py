@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -56,7 +56,6 @@ class Undo:
     """Each changed table, with its numbers of rows."""
     declaration: str
     statements: Sequence[str]
-    packet_bytes: int
 
 
 async def prepare_undo(step: Step, login: Login, *, mariadb: bool) -> Undo:
@@ -72,12 +71,15 @@ async def prepare_undo(step: Step, login: Login, *, mariadb: bool) -> Undo:
         facts = await read_rewind_facts(connection, names)
     if why := why_not_undoable(log.transactions, extra, kept, facts):
         raise StepFailedError(step, why)
-    declaration, statements = await asyncio.to_thread(undo_statements, log, mariadb=mariadb)
     limit = int(facts.variables["max_allowed_packet"])
+    max_bytes = min(limit - _GUARD_BYTES, _PACKET_BYTES)
+    declaration, statements = await asyncio.to_thread(
+        undo_statements, log, mariadb=mariadb, max_bytes=max_bytes
+    )
     if any(len(statement) + _GUARD_BYTES > limit for statement in statements):
         raise StepFailedError(step, f"the undo of one row exceeds max_allowed_packet ({limit})")
     tables = describe_changes(log.transactions)
-    return Undo(len(log.transactions), tables, declaration, statements, min(limit, _PACKET_BYTES))
+    return Undo(len(log.transactions), tables, declaration, statements)
 
 
 async def _read_log(step: Step, login: Login, *, mariadb: bool, copies: int = 1) -> ParsedLog:
@@ -124,14 +126,15 @@ async def undo_transactions(step: Step, env: Environment) -> None:
     try:
         if dialect.blocks_privileged_writes:
             await session.act(dialect.allow_privileged_writes, step=number)
+        # A BINLOG statement must end its packet, because it hides that further results follow.
+        await session.act(undo.declaration, step=number)
         # On MySQL, the declaration leaves the session waiting for a GTID from the log.
-        automatic = () if dialect.mariadb else ("SET gtid_next = 'AUTOMATIC'",)
-        await session.act(undo.declaration, *automatic, "BEGIN", step=number)
+        await session.act(*([] if dialect.mariadb else ["SET gtid_next = 'AUTOMATIC'"]), "BEGIN", step=number)
         deadline = time.monotonic() + _WORK_SECONDS
-        for statements in _packets(undo):
+        for statement in undo.statements:
             if time.monotonic() > deadline:
                 raise StepFailedError(step, f"the undo takes longer than {_WORK_SECONDS:g} s")
-            await session.act(*statements, step=number, timeout=_WORK_SECONDS)
+            await session.act(statement, step=number, timeout=_WORK_SECONDS)
         await session.act("COMMIT", step=number, timeout=_WORK_SECONDS)
         if (gained := await _logged_on(session) - original).count == 1:
             await env.decide(step, gained.single_line())  # a copy after a failure may delete it
@@ -139,17 +142,6 @@ async def undo_transactions(step: Step, env: Environment) -> None:
         await env.sessions.close()  # this rolls back a failed undo, and ends the session's replay mode
         with suppress(MySQLError):
             await (await env.sessions.on(step.instance)).set_read_only(step=number)
-
-
-def _packets(undo: Undo) -> Iterator[list[str]]:
-    packet, size = list[str](), 0
-    for statement in undo.statements:
-        if packet and size + len(statement) + _GUARD_BYTES > undo.packet_bytes:
-            yield packet
-            packet, size = [], 0
-        packet.append(statement)
-        size += len(statement) + _GUARD_BYTES
-    yield from [packet] if packet else ()
 
 
 @implements(StepKind.VERIFY_UNDO)

@@ -21,6 +21,7 @@ __all__ = [
     "Table",
     "describe_changes",
     "last_gtid",
+    "lasting_obstacles",
     "unsafe_settings",
     "why_not_undoable",
     "why_undo_differs",
@@ -82,6 +83,17 @@ def unsafe_settings(variables: Mapping[str, str]) -> Iterator[str]:
             yield f"{name} is {variables[name]} instead of {allowed[0]}"
 
 
+def lasting_obstacles(facts: ServerFacts) -> Iterator[str]:
+    """Yield what prevents a rewind of this server, whatever its transactions."""
+    if facts.missing_grant:
+        yield f"orchestray's account lacks a privilege: on the master, {facts.missing_grant}"
+    yield from unsafe_settings(facts.variables)
+    if facts.has_filters:
+        yield "it has binary log filters or replication filters"
+    if facts.other_engines:  # a trigger or the same transaction may have changed one without a log entry
+        yield f"it has tables that are not InnoDB: {name_list(facts.other_engines)}"
+
+
 def why_not_undoable(
     transactions: Sequence[Transaction], extra: TransactionSet, kept: TransactionSet, facts: ServerFacts
 ) -> str:
@@ -95,18 +107,12 @@ def why_not_undoable(
 def _obstacles(
     transactions: Sequence[Transaction], extra: TransactionSet, kept: TransactionSet, facts: ServerFacts
 ) -> Iterator[str]:
-    if facts.missing_grant:
-        yield f"orchestray's account lacks a privilege: on the master, {facts.missing_grant}"
-    yield from unsafe_settings(facts.variables)
     yield from _order_problems([transaction.gtid for transaction in transactions], extra, kept)
-    if facts.has_filters:
-        yield "it has binary log filters or replication filters"
+    yield from lasting_obstacles(facts)
     if facts.prepared_xa:
         yield "it has a prepared XA transaction"
     if facts.open_transactions:
         yield "it has an open transaction"
-    if facts.other_engines:  # a trigger or the same transaction may have changed one without a log entry
-        yield f"it has tables that are not InnoDB: {name_list(facts.other_engines)}"
     changes: dict[TableName, list[RowChange]] = {}
     for change in (change for transaction in transactions for change in transaction.changes):
         changes.setdefault(change.table, []).append(change)
@@ -129,14 +135,18 @@ def _order_problems(gtids: Sequence[str], extra: TransactionSet, kept: Transacti
         yield "it has several GTID domains"
     if not kept:
         yield "it has no transaction in common with the master"
-    for number, gtid in enumerate(gtids, int(last_gtid(kept).rpartition("-")[2]) + 1):
-        origin, _, sequence = gtid.rpartition("-")
-        if not extra.contains(MariadbGtidSet.parse(f"{origin}-{sequence}..{sequence}")):
+    for gtid in gtids:
+        if not extra.contains(MariadbGtidSet.parse(f"{gtid}..{_sequence_of(gtid)}")):
             yield f"the master also has {gtid}, which follows an extra transaction"
-        if int(sequence) != number:
+    for number, gtid in enumerate(gtids, _sequence_of(last_gtid(kept)) + 1):
+        if _sequence_of(gtid) != number:
             yield f"its GTIDs are not consecutive at {gtid}"
     if extra - MariadbGtidSet.parse(",".join(gtids)):
         yield "some extra transactions are not in its binary logs"
+
+
+def _sequence_of(gtid: str) -> int:
+    return int(gtid.rpartition("-")[2])
 
 
 def last_gtid(state: MariadbGtidSet) -> str:

@@ -62,6 +62,8 @@ def missing_keys(master: Instance, replicas: Sequence[Instance], goal: SetupGoal
         keys["RejoinPolicy"] = "rebuild" if can_rebuild else "auto"
     if can_use_script and keys.get("RejoinPolicy", goal.rejoin_policy) == "rebuild":
         keys["RebuildProcesses"] = (_REBUILD_SCRIPT,)
+    if "RejoinPolicy" in keys:  # not to an operator who has chosen a policy, as it needs powerful grants
+        keys["RejoinByRewind"] = True
     if "RecoveryPeriodBlockMinutes" not in goal.given_keys:
         keys["RecoveryPeriodBlockSeconds"] = 60
     if master.is_mariadb or len(replicas) == 1:  # the survivor of a pair has no replica to copy from

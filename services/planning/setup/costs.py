@@ -30,6 +30,7 @@ BOOTS_READ_ONLY = "after a restart, the master takes no writes until orchestray 
 EVENTS = "after a restart, scheduled events run only with MoveScheduledEvents, or once you start them"
 CREDENTIALS = "any account with SELECT on that table can read the replication password"
 OF_KEY = {
+    "RejoinByRewind": "orchestray's account can write to any table, and a rewind deletes the binary logs",
     "DurabilityPolicy": "orchestray overrides your semi-sync settings, and lets every suitable replica "
     "acknowledge",
     "OnLastReplicaLost": "when the replica is lost, commits pause for about 5 s; they are then unprotected, "

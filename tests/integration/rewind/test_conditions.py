@@ -124,6 +124,8 @@ REFUSED = {
 @pytest.mark.parametrize("case", REFUSED)
 def test_these_transactions_are_refused(lone, case):
     schema, writes, words = REFUSED[case]
+    if case == "reserved name":
+        only_on(lone, mariadb=False)
     lone.begin(*schema)
     lone.run(*writes)
     assert words in lone.refusal()
