@@ -5,6 +5,7 @@ ORCHESTRAY_TEST_REWIND_CRASHES sets the number of crashes on each version.
 
 import os
 import re
+from pathlib import Path
 
 import pytest
 
@@ -70,7 +71,7 @@ def test_a_requested_rewind_says_what_it_undoes(server_binary):
         assert cluster.wait_settled() is new and not tags_of(cluster, old)
         assert_same_rows(cluster)
         (audit,) = (row["Message"] for row in cluster.node.api("audit") if "it undid" in row["Message"])
-        assert "app.written (1 row inserted)" in audit and os.path.getsize(audit.split()[-1])
+        assert "app.written (1 row inserted)" in audit and Path(audit.split()[-1]).stat().st_size
 
 
 def test_in_a_pair_it_ends_the_wait_of_the_commits(server_binary):
