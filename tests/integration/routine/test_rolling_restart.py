@@ -120,7 +120,7 @@ def test_it_upgrades_from_8_0_to_8_4(is_managed):
         cluster.wait_settled() if is_managed else cluster.await_record()
         for server in cluster.servers:
             server.use(newer)
-        cluster.write()
+        cluster.write(1, pause=0.3)
         cluster.supervise()
         output = restart_all(cluster, "--switch-back", "--timeout", "5m")
         assert f"ran rejoin on {old.key}" in output
