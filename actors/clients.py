@@ -77,6 +77,7 @@ class TopologyClient(ActorClient["TopologyActor"]):
     discover = _topology(lambda topology: topology.discover, seconds=20.0)
     refresh = _topology(lambda topology: topology.refresh, seconds=20.0)
     locate_errant = _topology(lambda topology: topology.locate_errant, seconds=90.0)
+    read_setup = _topology(lambda topology: topology.read_setup, seconds=20.0)
     count_clients = _topology(lambda topology: topology.count_clients, seconds=8.0)
     unrouted = _topology(lambda topology: topology.unrouted, seconds=2.0)
     forget = _topology(lambda topology: topology.forget, seconds=10.0)

@@ -37,6 +37,7 @@ from services.node.events import EventLog
 from services.node.status import LeaderInfo, NodeStatus
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
+from services.planning.setup.model import ServerSetup
 from services.registrations.request import Request
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
@@ -211,6 +212,9 @@ class ApiNode:
         heartbeat_seconds = self.settings.InstanceHeartbeatMilliseconds / 1000
         await self._topology.fresh_view_of(key, others, heartbeat_seconds=heartbeat_seconds)
         await self._catch_up()
+
+    async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
+        return await self._topology.read_setup(key)
 
     async def count_clients(self, key: InstanceKey) -> int:
         return await self._topology.count_clients(key)

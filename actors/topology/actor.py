@@ -29,6 +29,7 @@ from services.model.keys import InstanceKey
 from services.model.request_errors import UnavailableError
 from services.monitoring.transport.report_exchange import decode_reports
 from services.node.cluster_views import view_of
+from services.planning.setup.model import ServerSetup
 from services.store.errors import StoreError
 
 __all__ = ["TopologyActor"]
@@ -215,6 +216,9 @@ class TopologyActor:
 
     async def count_clients(self, key: InstanceKey) -> int:
         return await self._running.servers.count_clients(key)
+
+    async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
+        return await self._running.servers.read_setup(key)
 
     async def unrouted(self, keys: frozenset[InstanceKey]) -> None:
         """Record which servers HAProxy's writer checks do not name."""

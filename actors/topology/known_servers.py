@@ -38,6 +38,8 @@ from services.monitoring.store_sync import StoreSync
 from services.mysql.active_clients import count_active_clients
 from services.mysql.errors import MySQLError
 from services.node.hostnames import look_up, refresh_hostnames
+from services.node.setup_survey import read_setup
+from services.planning.setup.model import ServerSetup
 from services.policies.polling import login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
 from services.store.errors import StoreError
@@ -386,6 +388,10 @@ class KnownServers:
         with contextlib.suppress(MySQLError):
             return await count_active_clients(self._resolve_known(key), login(self._settings()))
         return 0
+
+    async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
+        known = self.now().instances.get(key)
+        return None if known is None else await read_setup(known, self._settings())
 
     async def forget(self, keys: list[InstanceKey]) -> None:
         """Remove servers from memory and the store. Raises UnknownInstanceError before removing any."""

@@ -282,8 +282,8 @@ def _account_reply(call: Call, key: InstanceKey, master: Instance, error: LoginR
     """Refuse a rebuild with the SQL that creates orchestray's account on the new server."""
     statements = new_server_statements(master.version, login(call.settings).account_for(key).user)
     message = (
-        f"{error}. If it is a new server, run these statements there as an administrator, with orchestray's "
-        f"password in place of {PASSWORD_PLACEHOLDER}, and repeat the command"
+        f"{error}. If it is a new server, run these statements there as an administrator, with the "
+        f"password of that account in place of {PASSWORD_PLACEHOLDER}, and repeat the command"
     )
     return call.error(message, {"Statements": statements})
 

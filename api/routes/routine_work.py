@@ -22,7 +22,10 @@ reads = read_router()
     reads,
     "v2/clusters/:hint/rolling-restart",
     reply=Bare(RollingRestart),
-    query={"since": Parameter("a time in UTC: the servers that have started since then are done")},
+    query={
+        "since": Parameter("a time in UTC: the servers that have started since then are done"),
+        "start": Parameter("true: also check how the master would start"),
+    },
 )
 async def rolling_restart(call: ToCall, hint: str) -> Response:
     """Poll a cluster, and return the order and the obstacles of a rolling restart, with each state."""
@@ -36,7 +39,8 @@ async def rolling_restart(call: ToCall, hint: str) -> Response:
     await node.poll(master, tuple(server.key for server in family.servers(call.topology)))
     now = utc_now()
     former_master = await routine_work.master_at(node, family, since) if since else master
-    plan, cluster, topology = await routine_work.restart_plan(node, master, since)
+    setup = await node.read_setup(master) if call.flag("start") else None
+    plan, cluster, topology = await routine_work.restart_plan(node, master, since, setup)
     settings = settings_for(call.settings, cluster.name, cluster.alias)
     reply = restart_plan_to_wire(
         plan,

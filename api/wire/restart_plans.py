@@ -51,6 +51,9 @@ class RestartTurn(TypedDict):
     IsSemiSyncReplica: bool
     Acknowledges: bool
     ServesReads: bool
+    HasErrantTransactions: bool
+    RunsEvents: bool
+    """Whether it has scheduled events that could write although it is read-only."""
 
 
 class RollingRestart(TypedDict):
@@ -64,6 +67,8 @@ class RollingRestart(TypedDict):
     MaxLagSeconds: int
     Refusal: str
     Notes: list[str]
+    WritableStart: str
+    """The correction of the master's option file, if that is known to start it writable."""
     Servers: list[RestartTurn]
     """The servers in the order of their restarts."""
 
@@ -88,6 +93,7 @@ def restart_plan_to_wire(
         "MaxLagSeconds": max_lag_seconds,
         "Refusal": plan.refusal,
         "Notes": list(plan.notes),
+        "WritableStart": plan.writable_start,
         "Servers": [_turn_to_wire(turn, topology, readers, hosts) for turn in plan.turns],
     }
 
@@ -120,6 +126,8 @@ def _turn_to_wire(turn: Turn, topology: Topology, readers: ReadVerdicts, hosts: 
         "IsSemiSyncReplica": server.semi_sync_replica_enabled,
         "Acknowledges": is_acknowledging(server),
         "ServesReads": verdict is not None and verdict.state is ReadState.SERVING,
+        "HasErrantTransactions": bool(server.gtid_errant),
+        "RunsEvents": server.events_may_ignore_read_only and bool(server.scheduled_events),
     }
 
 

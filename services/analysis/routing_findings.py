@@ -22,8 +22,11 @@ def routing_findings(master: Instance, servers: Iterable[Instance]) -> Iterator[
             yield Finding(AnalysisCode.UNROUTED_MASTER, key, reason, fix, label=_LABEL)
         elif key == master.key or _may_succeed(server, master):
             reason = f"HAProxy's writer checks do not name {key}, so writes would fail after its promotion"
-            never = f"`orchestray -c register-candidate -i {key} -R must_not`"
-            fix += f"; if it must never be the master, run {never}" if key != master.key else ""
+            if key != master.key:
+                fix += (
+                    "; if it must never be the master, have DetectPromotionRuleQuery return must_not, or run "
+                    f"`orchestray -c register-candidate -i {key} -R must_not` from cron, as that expires"
+                )
             yield Finding(AnalysisCode.UNROUTED_SUCCESSOR, key, reason, fix, label=_LABEL)
 
 

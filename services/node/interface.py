@@ -26,6 +26,7 @@ from services.node.events import EventLog
 from services.node.status import LeaderInfo, NodeStatus
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
+from services.planning.setup.model import ServerSetup
 from services.registrations.request import Request
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
@@ -92,6 +93,10 @@ class Node(Protocol):
 
     async def poll(self, key: InstanceKey, others: tuple[InstanceKey, ...]) -> None:
         """Have the probes poll a server, its replicas and ``others`` now, and update `topology`."""
+        ...
+
+    async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
+        """Read the server's variables and how it was started, or return None if it cannot be read."""
         ...
 
     async def count_clients(self, key: InstanceKey) -> int:

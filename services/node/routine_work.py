@@ -23,6 +23,7 @@ from services.node.verdicts import read_stored_blockers
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.planning.operations.rolling_restart import RestartPlan, plan_rolling_restart
+from services.planning.setup.model import ServerSetup
 from services.policies.operations import operation_policy
 from services.recovery.failover.outlook import build_outlook, simulate_master_failure
 from services.registrations.servers import BeginDowntime, EndDowntime
@@ -92,7 +93,9 @@ async def retire(node: Node, request: OperationRequest, *, dry_run: bool) -> Ope
     return result
 
 
-async def restart_plan(node: Node, member: InstanceKey, since: str) -> tuple[RestartPlan, Cluster, Topology]:
+async def restart_plan(
+    node: Node, member: InstanceKey, since: str, setup: ServerSetup | None
+) -> tuple[RestartPlan, Cluster, Topology]:
     """Plan a rolling restart in which the servers that started at ``since`` or later are done.
 
     Return the plan with the snapshot that it was made from.
@@ -107,7 +110,7 @@ async def restart_plan(node: Node, member: InstanceKey, since: str) -> tuple[Res
     policy = replace(policy, durability=durability)
     done = _started_since(servers, since) if since else ()
     plan = plan_rolling_restart(
-        master, servers, policy, deposed=family.old_masters, done=done, is_resumed=bool(since)
+        master, servers, policy, deposed=family.old_masters, done=done, is_resumed=bool(since), setup=setup
     )
     return plan, cluster, topology
 

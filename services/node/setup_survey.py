@@ -25,7 +25,7 @@ from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupS
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
 from services.policies.polling import login
 
-__all__ = ["SetupPlan", "read_setup_plan"]
+__all__ = ["SetupPlan", "read_setup", "read_setup_plan"]
 
 _TIMEOUT_SECONDS = 5.0
 _TABLE_ACCESS_DENIED = 1142
@@ -76,7 +76,7 @@ async def read_setup_plan(
     others, obstacle = [server for server in servers if server.key != master.key], why_no_plan(servers)
     keys = missing_keys(master, others, goal) if others and not (master.in_group or obstacle) else {}
     planned = replace(settings, **keys)  # the grants must cover the keys that the plan adds
-    results = await asyncio.gather(*(_read_setup(server, planned) for server in servers))
+    results = await asyncio.gather(*(read_setup(server, planned) for server in servers))
     setups = {setup.instance.key: setup for setup in results if setup is not None}
     steps = grant_steps(master, list(setups.values()))
     if master.in_group:
@@ -108,7 +108,8 @@ def _mode_notes(master: Instance, goal: SetupGoal, *, adds_policy: bool) -> Iter
         )
 
 
-async def _read_setup(server: Instance, settings: Settings) -> ServerSetup | None:
+async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None:
+    """Return None if the server cannot be read."""
     if not server.last_check_outcome.has_replied:
         return None
     try:

@@ -123,7 +123,7 @@ def _progress_line(operation: Any) -> str:
     steps = operation["Steps"]
     current = next((step for step in steps if step["State"] != "done"), None)
     if operation["State"] == "done" or current is None:
-        share, text = float(operation["State"] == "done"), operation["State"]
+        share, text = float(bool(steps) or operation["State"] == "done"), operation["State"]
     else:
         copied = _PERCENT.search(current["Message"])
         weights = [4 * len(steps) if step["Kind"] == "copy-data" else 1 for step in steps]

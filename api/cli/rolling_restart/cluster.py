@@ -53,6 +53,8 @@ class Server:
     is_semi_sync_replica: bool
     acknowledges: bool
     serves_reads: bool
+    has_errant_transactions: bool
+    runs_events: bool
 
     @classmethod
     def of(cls, turn: Any) -> Server:
@@ -83,6 +85,7 @@ class State:
         self.max_lag_seconds: int = reply["MaxLagSeconds"]
         self.refusal: str = reply["Refusal"]
         self.notes: list[str] = reply["Notes"]
+        self.writable_start: str = reply["WritableStart"]
 
     def server(self, name: str) -> Server:
         if name not in self.servers:
@@ -101,13 +104,14 @@ class ClusterApi:
         self.since, self.owner = since, options.owner or "rolling-restart"
         self._options, self._hint = options, hint
 
-    def read(self) -> State:
+    def read(self, *, checks_start: bool = False) -> State:
         """Return the state after a fresh poll of each server."""
         if "/" in self._hint:  # an alias such as eu/shop cannot be a path segment
             clusters = self._api(changes=False).get("clusters-info")
             names = (row["ClusterName"] for row in clusters if row["ClusterAlias"] == self._hint)
             self._hint = next(names, self._hint.replace("/", ":"))
         path = f"v2/clusters/{quote(self._hint, safe=':')}/rolling-restart?since={self.since}"
+        path += "&start=true" * checks_start
         try:
             state = State(_accepted(self._api(changes=False).get(path, may_be_missing=True)))
         except (NoSuchRouteError, KeyError, TypeError):

@@ -32,6 +32,7 @@ class Comeback:
         server = state.server(self._before.name)
         if not server.is_reachable:
             return f"{server.name} is unreachable: {server.error}"
+        self._check_data(server)
         if command := next(self._commands(server, state), ""):
             return self._run(command, server)
         if server.replication == "failed":
@@ -39,6 +40,22 @@ class Comeback:
         if server.replication != "running" or server.is_deposed:
             return f"{server.name} does not replicate{server.error and f': {server.error}'}"
         return self._reconnect_replicas(state) or self._catch_up(server, state)
+
+    def _check_data(self, server: Server) -> None:
+        name, before = server.name, self._before
+        if server.runs_events and not before.runs_events:
+            raise ClientError(
+                f"{name} has started its event scheduler, which can write to a replica: run `SET GLOBAL "
+                "event_scheduler = OFF` there now, and correct its option file"
+            )
+        may_hold_commits = server.is_semi_sync_source and not before.is_semi_sync_source
+        if may_hold_commits and not server.is_read_only and self._api.await_readers(server):
+            raise ClientError(
+                f"{name} has started writable, and has clients. Disabling semi-sync would confirm their "
+                "commits: kill those connections first, then set it read-only, and correct its option file"
+            )
+        if server.has_errant_transactions and not before.has_errant_transactions and server.is_read_only:
+            raise ClientError(f"{name} has taken writes since its restart: see `orchestray show`")
 
     def _commands(self, server: Server, state: State) -> Iterator[str]:
         before = self._before

@@ -33,7 +33,7 @@ class RollingRestart:
         self, api: ClusterApi, command: RestartCommand, *, timeout: float, switches_back: bool
     ) -> None:
         self._api, self._command, self._timeout, self._switches_back = api, command, timeout, switches_back
-        self._first = api.read()
+        self._first = api.read(checks_start=True)
         self._watch = Watch(api, self._first.master, timeout)
         self.name = self._first.alias
         self.since = api.since or add_seconds(self._first.now, 1)
@@ -116,9 +116,7 @@ class RollingRestart:
         say(f"{name}: draining its readers")
         with watch.downtime(before):
             watch.until(lambda state: self._why_not_held(state, name), seconds=_SETTLE_SECONDS)
-            with suppress(ClientError):  # the next check waits for a node
-                if count := self._api.await_readers(before):
-                    say(f"  warning: it is still used by {pluralize(count, 'client connection')}")
+            self._await_readers(before)
             state = watch.until(
                 lambda state: self._why_not_held(state, name) or self._why_not_now(state, name),
                 seconds=_SETTLE_SECONDS,
@@ -135,6 +133,16 @@ class RollingRestart:
         say(f"{name}: replicates, and has caught up{', and acknowledges' * state.server(name).acknowledges}")
         if before.serves_reads:
             time.sleep(max(0.0, routed_at - time.monotonic()))
+
+    def _await_readers(self, server: Server) -> None:
+        count = 0
+        with suppress(ClientError):  # the next check waits for a node
+            count = self._api.await_readers(server)
+        clients, fix = pluralize(count, "client connection"), self._first.writable_start
+        if count and fix and server.name == self._first.master.name:
+            raise ClientError(f"{server.name} would start writable, and is still used by {clients}: {fix}")
+        if count:
+            say(f"  warning: it is still used by {clients}")
 
     def _why_not_held(self, state: State, name: str) -> str:
         server = state.server(name)

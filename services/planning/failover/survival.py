@@ -69,10 +69,10 @@ def predict_outages(
 
 
 def predict_commits(
-    master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy, lost: InstanceKey
+    master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy, lost: set[InstanceKey]
 ) -> OutagePrediction:
-    """Predict whether the master can commit without one other server."""
-    prediction = _CommitPredictor(master, cluster, policy).without({lost})
+    """Predict whether the master can commit without some other servers."""
+    prediction = _CommitPredictor(master, cluster, policy).without(lost)
     return while_paused(prediction) if policy.durability.is_paused else prediction
 
 

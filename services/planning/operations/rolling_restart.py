@@ -15,6 +15,7 @@ from services.model.keys import InstanceKey
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.eligibility import PromotionPolicy
 from services.planning.operations.routine_checks import absence_of, why_unsupported
+from services.planning.setup.model import ServerSetup
 
 __all__ = ["Action", "RestartPlan", "Turn", "plan_rolling_restart"]
 
@@ -44,6 +45,8 @@ class RestartPlan:
     refusal: str
     notes: tuple[str, ...]
     is_managed: bool
+    writable_start: str
+    """The correction of the master's option file, if that is known to start it writable."""
 
 
 def plan_rolling_restart(
@@ -54,8 +57,12 @@ def plan_rolling_restart(
     deposed: Collection[InstanceKey] = (),
     done: Collection[InstanceKey] = (),
     is_resumed: bool = False,
+    setup: ServerSetup | None = None,
 ) -> RestartPlan:
-    """Plan the job. A resumed one takes on an old master that could not follow its upgraded successor."""
+    """Plan the job. A resumed one takes on an old master that could not follow its upgraded successor.
+
+    ``setup`` is the master's. It shows how the master was started only until the takeover changes it.
+    """
     turns = []
     for server in sorted(servers, key=lambda one: (one.key == master.key, -one.replication_depth, one.key)):
         is_deposed = server.key in deposed
@@ -74,7 +81,28 @@ def plan_rolling_restart(
             )
         )
     refusal = why_unsupported("rolling-restart", servers) or _why_no_successor(master, servers)
-    return RestartPlan(tuple(turns), refusal, _pair_notes(master, servers), policy.durability.is_managed)
+    notes, writable_start = _pair_notes(master, servers), ""
+    if setup is not None and master.key not in done:
+        refusal = refusal or _why_events_would_write(setup, policy)
+        if setup.boots_writable:
+            writable_start = f"add {setup.read_only_variable} = ON to the option file of {master.key}"
+            notes += (
+                f"{master.key} starts writable, so what a client writes to it right after its restart is "
+                f"lost: {writable_start}",
+            )
+    return RestartPlan(tuple(turns), refusal, notes, policy.durability.is_managed, writable_start)
+
+
+def _why_events_would_write(setup: ServerSetup, policy: PromotionPolicy) -> str:
+    """Moved events are disabled on the old master. Others stay enabled, and run with its scheduler."""
+    master, name = setup.instance, "event_scheduler"
+    has_events = master.is_mariadb and master.scheduled_events and not policy.durability.moves_events
+    if not has_events or setup.boot_value(name) != "ON":
+        return ""
+    return (
+        f"{master.key} starts its event scheduler, so its events could write to it as a replica: set "
+        f"MoveScheduledEvents, or put {name} = OFF in its option file and run `{setup.confirm_sql(name)}`"
+    )
 
 
 def _obstacle(server: Instance, master: Instance, *, awaits_rejoin: bool) -> str:

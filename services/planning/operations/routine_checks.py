@@ -6,10 +6,16 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from services.model.instance import Instance
+from services.model.plurals import name_list
 from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.frozen_cluster import is_receiving
 from services.planning.failover.survival import Outcome, predict_commits
 
 __all__ = ["Absence", "absence_of", "why_unsupported"]
+
+_STALLED_SECONDS = 2.0
+_BACKLOG_BYTES = 256 * 2**20
+"""More than a busy master writes between its own poll and that of its replica."""
 
 
 class Absence(NamedTuple):
@@ -33,9 +39,30 @@ def why_unsupported(job: str, servers: Iterable[Instance]) -> str:
 def absence_of(
     replica: Instance, master: Instance, cluster: Sequence[Instance], policy: PromotionPolicy
 ) -> Absence:
-    prediction = predict_commits(master, cluster, policy, replica.key)
+    prediction = predict_commits(master, cluster, policy, {replica.key})
+    stalled = [peer.key for peer in cluster if peer.key != replica.key and _is_stalled(peer, master)]
+    if stalled and prediction.outcome is not Outcome.NEEDS_HUMAN:
+        prediction = predict_commits(master, cluster, policy, {replica.key, *stalled})
+        if prediction.outcome is Outcome.NEEDS_HUMAN:
+            return Absence(
+                refusal=f"without {replica.key}, commits would wait for {name_list(stalled)}, whose IO "
+                "thread does not keep up: check its disk, its network and relay_log_space_limit"
+            )
     if prediction.outcome is Outcome.NEEDS_HUMAN:
         return Absence(refusal=f"without {replica.key}, {prediction.detail}: {prediction.fix}")
     if not prediction.detail:
         return Absence()
     return Absence(note=f"without {replica.key}, writes continue {prediction.detail}")
+
+
+def _is_stalled(replica: Instance, master: Instance) -> bool:
+    """Return whether a replica counts as connected, but could not acknowledge the next commit soon."""
+    read, written = replica.read_coordinates, master.self_coordinates
+    if replica.master_key != master.key or not is_receiving(replica) or not read.file_number:
+        return False
+    files = (written.file_number or 0) - read.file_number
+    backlog = written.log_pos - (0 if files else read.log_pos)
+    if files < 0 or backlog <= 0:
+        return False
+    is_still = bool(replica.received_at) and replica.seen_at - replica.received_at >= _STALLED_SECONDS
+    return is_still or backlog > _BACKLOG_BYTES or files > 1

@@ -252,6 +252,13 @@ def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
         raise MoveRefusedError(f"a rebuild needs the same kind of GTIDs on both servers: {reason}")
     if reason := why_cannot_follow(target, master, servers.policy, GtidGap()):
         raise MoveRefusedError(reason)
+    for peer in servers:
+        is_replicating = peer.is_last_check_valid and peer.cluster_id == master.cluster_id and peer.is_replica
+        if not is_member and is_replicating and peer.server_id == target.server_id:
+            raise MoveRefusedError(
+                f"{key} has the server_id of {peer.key} ({peer.server_id}), and would disconnect it: give it "
+                "a unique server_id in its option file, and restart it"
+            )
     return not is_member
 
 

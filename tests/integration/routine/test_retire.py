@@ -95,3 +95,22 @@ def test_an_old_master_stays_deposed_and_its_seed_does_not_bring_it_back(server_
         cluster.until(lambda: old.variable("read_only") == "1")
         cluster.node.wait_for_log(f"{old.key} was retired", 30)
         assert not cluster.source_of(old) and rows <= rows_of(old)
+
+
+def test_the_only_replica_that_keeps_up_is_not_retired(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
+        master, current, full = cluster.servers
+        full.options["relay_log_space_limit"] = "65536"
+        full.restart()
+        master.execute("CREATE TABLE app.large (id INT AUTO_INCREMENT PRIMARY KEY, body LONGBLOB)")
+        cluster.start_node(**SETTINGS).wait_settled()
+        cluster.write()
+        with full.root() as backup:
+            backup.cursor().execute("LOCK TABLES app.large READ")
+            for _ in range(6):
+                master.execute("INSERT INTO app.large (body) VALUES (REPEAT('x', 40000))")
+            assert f"commits would wait for {full.key}" in refusal(cluster, current)
+            cluster.wait_for_write()
+        cluster.synchronise()
+        run_command(cluster, "retire", "-i", current.key)
+        cluster.wait_for_write()

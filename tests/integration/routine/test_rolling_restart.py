@@ -110,6 +110,46 @@ def test_without_a_policy_it_restores_what_the_option_files_lose(server_binary):
         cluster.assert_no_data_loss()
 
 
+def test_a_master_that_starts_writable_is_not_restarted_while_clients_use_it(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
+        old = cluster.servers[0]
+        del old.options[old.flavour.read_only]
+        old.restart()
+        for replica in cluster.servers[1:]:
+            execute(replica, "STOP REPLICA", "START REPLICA")
+        cluster.start_node(**SETTINGS).wait_settled()
+        cluster.write_everywhere()
+        cluster.supervise()
+        started, done = old.pid, rolling_restart(cluster)
+        assert f"note: {old.key} starts writable" in done.stdout, done.stdout
+        assert done.returncode == 1 and "would start writable" in done.stderr and old.pid == started
+        old.options[old.flavour.read_only] = "ON"
+        old.write_configuration()
+        restart_all(cluster, "--since", re.findall(r"--since (\S+)", done.stdout)[0])
+        assert old.pid != started
+        cluster.assert_no_data_loss()
+
+
+def test_events_that_would_write_to_the_old_master_are_refused(mariadbd):
+    with self_healing_cluster(mariadbd) as cluster:
+        master = cluster.servers[0]
+        master.execute(
+            "GRANT SUPER, EVENT ON *.* TO orchestray",
+            "CREATE EVENT app.tidy ON SCHEDULE EVERY 1 DAY DO DELETE FROM app.written WHERE FALSE",
+        )
+        master.options["event_scheduler"] = "ON"
+        master.restart()
+        master.execute("SET GLOBAL read_only = OFF")
+        for replica in cluster.servers[1:]:
+            execute(replica, "STOP REPLICA", "START REPLICA")
+        cluster.start_node(**SETTINGS).wait_settled()
+        (confirmation,) = re.findall("starts its event scheduler.*`(.*)`", refusal(cluster))
+        master.execute(confirmation)  # but the option file stays as it is
+        cluster.supervise()
+        done = rolling_restart(cluster)
+        assert done.returncode == 1 and "has started its event scheduler" in done.stderr, done.stderr
+
+
 @pytest.mark.parametrize("is_managed", [True, False], ids=["policy", "no-policy"])
 def test_it_upgrades_from_8_0_to_8_4(is_managed):
     newer = find_mysqld("8.4")
@@ -125,7 +165,8 @@ def test_it_upgrades_from_8_0_to_8_4(is_managed):
         output = restart_all(cluster, "--switch-back", "--timeout", "5m")
         assert f"ran rejoin on {old.key}" in output
         assert all(server.variable("version").startswith("8.4") for server in cluster.servers)
-        assert cluster.master() is old and cluster.semi_sync_replicas() == set(cluster.servers[1:])
+        assert cluster.master() is old
+        assert all(one.status("Rpl_semi_sync_slave_status") == "ON" for one in cluster.servers[1:])
         cluster.assert_no_data_loss()
 
 

@@ -30,6 +30,9 @@ def add_server(cluster, new):
     new.execute(*refused.stdout.replace("<PASSWORD>", password).splitlines())
     assert not new.variable("gtid_binlog_pos" if cluster.is_mariadb else "gtid_executed")
     assert new.variable("read_only") == "1"
+    new.execute(f"SET GLOBAL server_id = {cluster.servers[0].variable('server_id')}")
+    assert f"has the server_id of {cluster.servers[0].key}" in cluster.client(*command).stderr
+    new.restart()
     cluster.supervise(new)
     done = run_command(cluster, *command)
     assert done.stdout == f"{new.key} was rebuilt, and replicates\n"

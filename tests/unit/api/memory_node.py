@@ -185,6 +185,9 @@ class MemoryNode:
     async def poll(self, key: InstanceKey, others: tuple[InstanceKey, ...]) -> None:
         self._record("poll", key, others)
 
+    async def read_setup(self, key: InstanceKey) -> None:
+        return None
+
     async def count_clients(self, key: InstanceKey) -> int:
         return 0
 
