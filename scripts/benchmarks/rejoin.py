@@ -90,9 +90,8 @@ def main() -> None:
     print(
         f"rewind at {arguments.large} MB against 100 MB: {large / medians['rewind', 100]:.2f} times as long"
     )
-    print(
-        f"CLONE against rewind at {arguments.large} MB: {medians['rebuild', arguments.large] / large:.1f} times as long"
-    )
+    clone = medians["rebuild", arguments.large]
+    print(f"CLONE against rewind at {arguments.large} MB: {clone / large:.1f} times as long")
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
-from services.model.gtid import GtidSet
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -20,7 +19,7 @@ from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.rejoin.delete_evidence import has_restarted_since
 from services.planning.rejoin.rebuild import steps_after_copy
 from services.planning.rejoin.rejoin import RejoinRules, extra_transactions, plan_rejoin
-from services.planning.rejoin.rewind_checks import last_gtid, unsafe_settings
+from services.planning.rejoin.rewind_checks import last_gtid, tag_problems, unsafe_settings
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, RewindOptions
 
@@ -107,8 +106,7 @@ def _obstacles(target: Instance, master: Instance, servers: Servers) -> Iterator
     extra = extra_transactions(target, master)
     if not extra:
         yield f"{key} has no extra transactions: run `orchestray -c rejoin -i {key}`"
-    if isinstance(extra, GtidSet) and any(source.tag for source in extra.intervals()):
-        yield "its extra transactions have tagged GTIDs"
+    yield from tag_problems(_logged_by(target))
     for peer in (peer for peer in servers if peer.key not in (key, master.key)):
         if peer.is_mariadb == target.is_mariadb and executed_or_retrieved(peer) & extra:
             yield f"{peer.key} has some of these transactions too, and {key} could reuse their GTIDs"

@@ -22,6 +22,7 @@ __all__ = [
     "describe_changes",
     "last_gtid",
     "lasting_obstacles",
+    "tag_problems",
     "unsafe_settings",
     "why_not_undoable",
     "why_undo_differs",
@@ -108,6 +109,7 @@ def _obstacles(
     transactions: Sequence[Transaction], extra: TransactionSet, kept: TransactionSet, facts: ServerFacts
 ) -> Iterator[str]:
     yield from _order_problems([transaction.gtid for transaction in transactions], extra, kept)
+    yield from tag_problems(kept)
     yield from lasting_obstacles(facts)
     if facts.prepared_xa:
         yield "it has a prepared XA transaction"
@@ -119,6 +121,12 @@ def _obstacles(
     for name, rows in changes.items():
         yield from _table_problems(name, facts.tables.get(name))
         yield from _cascade_problems(name, rows, facts)
+
+
+def tag_problems(gtids: TransactionSet) -> Iterator[str]:
+    """Even an old tagged GTID counts, because setting it again after the reset needs a further privilege."""
+    if isinstance(gtids, GtidSet) and any(source.tag for source in gtids.intervals()):
+        yield "it has tagged GTIDs"
 
 
 def _order_problems(gtids: Sequence[str], extra: TransactionSet, kept: TransactionSet) -> Iterator[str]:

@@ -12,6 +12,7 @@ from services.changes.steps.rewinding import prepare_undo
 from services.model.gtid_text import parse_gtids
 from services.mysql.binlog_dump import dump_transactions, prepare_dump
 from services.mysql.connection import Connection
+from services.mysql.dialect import dialect_for
 from services.planning.plan import Step
 from services.planning.rejoin.rewind import REWINDING
 from services.planning.step_options import RewindOptions
@@ -37,9 +38,9 @@ class LoneServer:
 
     def begin(self, *schema):
         """Create a fresh schema. Whatever is written afterwards counts as extra."""
-        self.server.execute(
-            "SET GLOBAL read_only = 0", "DROP DATABASE IF EXISTS work", "CREATE DATABASE work CHARSET utf8mb4"
-        )
+        self.server.execute("SET GLOBAL read_only = 0", "DROP DATABASE IF EXISTS work")
+        self.server.execute(dialect_for(self.server.variable("version")).wipe_binary_logs)
+        self.server.execute("CREATE DATABASE work CHARSET utf8mb4")
         self.run(*schema)
         self.kept, self.rows = self.gtids(), self.read_rows()
 
@@ -107,10 +108,11 @@ class LoneServer:
     @contextmanager
     def setting(self, name, value):
         before = self.server.variable(name)
-        self.server.execute(f"SET GLOBAL {name} = {value}")
+        self.server.execute("SET GLOBAL read_only = 0", f"SET GLOBAL {name} = {value}")
         try:
             yield
         finally:
+            self.server.execute("SET GLOBAL read_only = 0")
             self.server.execute(f"SET GLOBAL {name} = {before if before.isdigit() else repr(before)}")
 
 

@@ -125,7 +125,7 @@ REFUSED = {
 def test_these_transactions_are_refused(lone, case):
     schema, writes, words = REFUSED[case]
     if case == "reserved name":
-        only_on(lone, mariadb=False)
+        only_on(lone, mariadb=False, since=(8, 0))
     lone.begin(*schema)
     lone.run(*writes)
     assert words in lone.refusal()
@@ -189,6 +189,9 @@ def test_partial_json_and_tagged_gtids_are_refused(lone):
         lone.begin(*TABLE)
         lone.run("SET gtid_next = 'AUTOMATIC:admin'", CHANGE)
         assert "tagged GTID" in lone.refusal()
+        lone.begin(*TABLE, "SET gtid_next = 'AUTOMATIC:admin'", CHANGE)
+        lone.run(CHANGE)
+        assert "tagged GTID" in lone.refusal()
 
 
 def test_the_features_of_mariadb_are_refused(lone):
@@ -223,6 +226,16 @@ def test_a_log_filter_a_missing_grant_and_a_second_domain_are_refused(any_binary
         lone.begin(*TABLE, "REVOKE REFERENCES ON *.* FROM orchestray")
         lone.run(CHANGE)
         assert "GRANT REFERENCES ON *.*" in lone.refusal()
+
+
+@pytest.mark.long
+def test_an_encrypted_log_is_refused(mariadbd, tmp_path):
+    (keys := tmp_path / "keys").write_text(f"1;{'0' * 64}\n")
+    options = {"plugin-load-add": "file_key_management", "file-key-management-filename": str(keys)}
+    with lone_server(mariadbd, **options, **{"encrypt-binlog": "ON"}) as lone:
+        lone.begin(*TABLE)
+        lone.run(CHANGE)
+        assert "encrypt" in lone.refusal()
 
 
 def test_without_its_check_a_cascade_diverges_silently(lone, monkeypatch):
