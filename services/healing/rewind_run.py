@@ -21,15 +21,16 @@ from services.healing.donors import Donors
 from services.healing.incomplete_copies import clear_rewinding_tags, mark_rewinding
 from services.healing.rebuild_run import APPROVED_KIND, RebuildRun
 from services.healing.rewind_planner import RewindPlanner
+from services.host.times import utc_now
 from services.model.instance import Instance
-from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
 from services.model.rejoin_state import rebuild_command
 from services.model.topology.aliases import REBUILDING
 from services.mysql.session import MandateOverError
 from services.planning.operations.control_replication import disable_source_step
 from services.planning.plan import Step
 from services.planning.rejoin.delete_gate import approval
-from services.planning.rejoin.rewind import REWINDING
+from services.planning.rejoin.rewind import REWIND, REWINDING
 from services.planning.step_kinds import StepKind
 from services.recovery.downtimes import begin_downtime, end_downtime
 
@@ -100,6 +101,8 @@ class RewindRun(RebuildRun):
             advice = f"{key} is half rewound, and stays downtimed: run {rebuild_command(Instance(key=key))}"
             return ChangeResult(errors=(f"{error}; {advice}",))
         self.remarks.append(self._summary)
+        entry = AuditEntry(at=utc_now(), type=REWIND, instance=key, message=self._summary)
+        await self._runner.store.audit.add(entry)
         await end_downtime(self._runner.store.registrations, key, "it was rewound")
         self._runner.observer.changed((key,))
         advice = f"{key} was rewound, but does not replicate: run `orchestray -c rejoin -i {key}`"

@@ -30,7 +30,7 @@ from services.planning.rejoin.rewind_checks import (
     MAX_BYTES,
     MAX_ROWS,
     describe_changes,
-    last_gtid,
+    ordered_gtids,
     why_not_undoable,
     why_undo_differs,
 )
@@ -172,14 +172,15 @@ async def reset_position(step: Step, env: Environment) -> None:
         logged = await _logged_on(session)
         if logged and logged not in (kept, parse_gtids(verified, mariadb=dialect.mariadb)):
             raise StepFailedError(step, f"it was written to after the undo: it has {logged.single_line()}")
-        variable = "gtid_binlog_state" if dialect.mariadb else "gtid_purged"
-        setting = f"SET GLOBAL {variable} = {quoted_text(kept.single_line())}"
+        setting = f"SET GLOBAL gtid_purged = {quoted_text(kept.single_line())}"
+        if isinstance(kept, MariadbGtidSet):  # it takes the last entry for its position
+            setting = f"SET GLOBAL gtid_binlog_state = {quoted_text(','.join(ordered_gtids(kept)))}"
         await session.act(dialect.wipe_binary_logs, setting, step=number, timeout=_WORK_SECONDS)
     finally:
         with suppress(MySQLError):  # a lost session has released it
             await session.read("UNLOCK TABLES")
     if isinstance(kept, MariadbGtidSet):
-        await session.act(f"SET GLOBAL gtid_slave_pos = {quoted_text(last_gtid(kept))}", step=number)
+        await session.act(f"SET GLOBAL gtid_slave_pos = {quoted_text(ordered_gtids(kept)[-1])}", step=number)
     if (logged := await _logged_on(session)) != kept:
         raise StepFailedError(
             step, f"it has {logged.single_line()} after the reset, instead of {kept.single_line()}"

@@ -19,7 +19,7 @@ from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.rejoin.delete_evidence import has_restarted_since
 from services.planning.rejoin.rebuild import steps_after_copy
 from services.planning.rejoin.rejoin import RejoinRules, extra_transactions, plan_rejoin
-from services.planning.rejoin.rewind_checks import last_gtid, tag_problems, unsafe_settings
+from services.planning.rejoin.rewind_checks import ordered_gtids, tag_problems, unsafe_settings
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, RewindOptions
 
@@ -79,7 +79,7 @@ def _logged_by(server: Instance) -> TransactionSet:
 
 def _with_gtids(server: Instance, kept: TransactionSet) -> Instance:
     if isinstance(kept, MariadbGtidSet):
-        return replace(server, gtid_binlog_state=str(kept), gtid_slave_pos=last_gtid(kept) if kept else "")
+        return replace(server, gtid_binlog_state=str(kept), gtid_slave_pos="".join(ordered_gtids(kept)[-1:]))
     return replace(server, executed_gtid_set=str(kept), gtid_purged=str(kept))
 
 

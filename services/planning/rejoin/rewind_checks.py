@@ -20,8 +20,8 @@ __all__ = [
     "ServerFacts",
     "Table",
     "describe_changes",
-    "last_gtid",
     "lasting_obstacles",
+    "ordered_gtids",
     "tag_problems",
     "unsafe_settings",
     "why_not_undoable",
@@ -143,10 +143,11 @@ def _order_problems(gtids: Sequence[str], extra: TransactionSet, kept: Transacti
         yield "it has several GTID domains"
     if not kept:
         yield "it has no transaction in common with the master"
+        return
     for gtid in gtids:
         if not extra.contains(MariadbGtidSet.parse(f"{gtid}..{_sequence_of(gtid)}")):
             yield f"the master also has {gtid}, which follows an extra transaction"
-    for number, gtid in enumerate(gtids, _sequence_of(last_gtid(kept)) + 1):
+    for number, gtid in enumerate(gtids, _sequence_of(ordered_gtids(kept)[-1]) + 1):
         if _sequence_of(gtid) != number:
             yield f"its GTIDs are not consecutive at {gtid}"
     if extra - MariadbGtidSet.parse(",".join(gtids)):
@@ -157,11 +158,11 @@ def _sequence_of(gtid: str) -> int:
     return int(gtid.rpartition("-")[2])
 
 
-def last_gtid(state: MariadbGtidSet) -> str:
-    """Return the position that belongs to the GTID state of a single domain."""
+def ordered_gtids(state: MariadbGtidSet) -> list[str]:
+    """Return the last GTID of each server in a single domain. The final one is the domain's position."""
     ends = ((runs[-1][1] - 1, source) for source, runs in state.intervals().items())
-    number, source = max(ends, key=lambda end: end[0])
-    return f"{source.domain}-{source.server}-{number}"
+    ordered = sorted(ends, key=lambda end: end[0])
+    return [f"{source.domain}-{source.server}-{number}" for number, source in ordered]
 
 
 def _table_problems(name: TableName, table: Table | None) -> Iterator[str]:

@@ -72,6 +72,15 @@ def test_these_are_restored_exactly(lone, case):
     lone.assert_restored()
 
 
+def test_mariadb_gets_the_position_of_its_last_shared_transaction(lone):
+    only_on(lone, mariadb=True)
+    lone.begin("SET server_id = 99999", TABLE[0], "SET server_id = 1", TABLE[1])
+    position = lone.server.variable("gtid_binlog_pos")
+    lone.run(CHANGE)
+    assert not lone.rewind()
+    assert {lone.server.variable(f"gtid_{name}_pos") for name in ("binlog", "slave", "current")} == {position}
+
+
 def test_the_description_counts_the_rows_of_each_table(lone):
     lone.begin(*with_child(""))
     lone.run(CHANGE, "DELETE FROM child WHERE id = 1", "INSERT INTO t VALUES (4, 4)")

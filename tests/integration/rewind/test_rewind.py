@@ -24,6 +24,7 @@ from tests.support.nodes.releases import check_out
 pytestmark = pytest.mark.long
 
 CRASHES = int(os.environ.get("ORCHESTRAY_TEST_REWIND_CRASHES", "2"))
+STALLED = "cannot continue yet"
 STEPS = ("undo-transactions", "verify-undo", "reset-position")
 
 
@@ -32,7 +33,7 @@ def tags_of(cluster, server):
 
 
 def await_interruption(cluster):
-    cluster.node.wait_for_log("interrupted", 30)
+    cluster.node.wait_for_log(STALLED, 30)
 
 
 def test_a_master_that_crashes_under_load_is_rewound(any_binary):
@@ -115,9 +116,9 @@ def test_it_continues_after_a_kill_that_follows_any_step(server_binary, victim):
         for number, step in enumerate((*STEPS, "rejoin"), 1):
             commit(master)
             with cluster.journal_fails_at(step, "done"):
-                seen = cluster.node.log_text.count("interrupted")
+                seen = cluster.node.log_text.count(STALLED)
                 crash(cluster, master)
-                cluster.until(lambda seen=seen: cluster.node.log_text.count("interrupted") > seen, 60)
+                cluster.until(lambda seen=seen: cluster.node.log_text.count(STALLED) > seen, 60)
                 assert ("incomplete-rewind" in tags_of(cluster, master)) == (step != "rejoin")
                 master.kill() if victim == "server" else kill(cluster.node.actor("leader"))
             if victim == "server":
