@@ -103,7 +103,7 @@ class RemedyChecker:
             (self.topology.instances[plan.successor], "BACKUP_ADMIN"),
         ):
             if server.lacks_clone_plugin:
-                fix = "add plugin-load-add = mysql_clone.so to its option file"
+                fix = "add plugin-load-add = mysql_clone.so to its option file, and restart"
                 return Refusal.because(f"{server.key} lacks the clone plugin: {fix}")
             if (Feature.CLONE, privilege) in server.missing_feature_privileges:
                 return Refusal.because(f"on {server.key}, orchestray's account lacks {privilege}")

@@ -34,7 +34,7 @@ CERTIFICATE_REFUSED = "certificate verify failed"
 TLS_FAILED = 2026  # CR_SSL_CONNECTION_ERROR
 AUTHENTICATION_FAILED = 2061  # CR_AUTH_PLUGIN_ERR
 _UNKNOWN_PLUGIN = 2059  # CR_AUTH_PLUGIN_CANNOT_LOAD
-_DENIED = frozenset({1044, 1045, 1130, 1251, 1698, 1862, 3118, 3159, 4151})
+_DENIED = frozenset({1044, 1045, 1130, 1251, 1524, 1698, 1862, 3118, 3159, 4151})
 """Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""
 
 _LOCKED = "the account is locked: run ALTER USER ... ACCOUNT UNLOCK"
@@ -48,6 +48,7 @@ _ADVICE = {
     1130: "create the account for this host, or for '%'",
     1142: f"GRANT SELECT ON {MYSQL_READS} TO the account of MySQLTopologyUser",
     1227: "grant the account the privileges listed in docs/start/servers.md",
+    1524: "the account does not exist, or the server lacks its authentication plugin",  # MySQL may name any
     1698: "the account allows only socket authentication: set a password for it",
     3118: _LOCKED,
     4151: _LOCKED,  # MariaDB

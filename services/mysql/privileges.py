@@ -36,6 +36,13 @@ __all__ = [
 
 SHOW_GRANTS = "SHOW GRANTS"
 PASSWORD_PLACEHOLDER = "<PASSWORD>"  # noqa: S105
+_INSTALL_CLONE = (
+    "SET @install = IF(EXISTS(SELECT * FROM information_schema.PLUGINS WHERE PLUGIN_NAME = 'clone'), 'DO 0', "
+    "'INSTALL PLUGIN clone SONAME ''mysql_clone.so''')",
+    "PREPARE install FROM @install",
+    "EXECUTE install",
+)
+"""INSTALL PLUGIN alone would fail on a server whose option file loads the plugin."""
 
 
 _ALWAYS: Final = (1000,)
@@ -235,6 +242,8 @@ def new_server_statements(version_text: str, user: str) -> list[str]:
         f"GRANT {', '.join(needed)} ON *.* TO {account}",
         *(f"GRANT SELECT ON {tables} TO {account}" for tables in reads),
     ]
+    if not is_mariadb and Version.parse(version_text).numbers >= (8, 0, 17):
+        statements += _INSTALL_CLONE
     if not is_mariadb:
         statements = ["SET GLOBAL super_read_only = OFF", *statements, "SET GLOBAL super_read_only = ON"]
     return ["SET SESSION sql_log_bin = 0", *statements]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
@@ -35,7 +36,9 @@ __all__ = ["await_readers", "family_of", "master_at", "restart_plan", "retire"]
 _NOTICE_SECONDS = 3.0
 """How long the proxies need to learn that a reader has left. HAProxy's default is a check every 2 s."""
 _DRAIN_SECONDS = 20.0
-_COUNT_SECONDS = 0.5
+_COUNT_SECONDS = 0.1
+_SAMPLES = 8
+"""One sample would often miss a client that connects for each request."""
 _RETIRING_SECONDS = 120
 
 
@@ -51,9 +54,11 @@ async def await_readers(node: Node, key: InstanceKey) -> int:
     """Wait for the clients of a downtimed server to leave, and return how many are still active."""
     deadline = time.monotonic() + _DRAIN_SECONDS
     await asyncio.sleep(_NOTICE_SECONDS)
-    while (count := await node.count_clients(key)) and time.monotonic() < deadline:  # noqa: ASYNC110
+    counts = deque([await node.count_clients(key)], maxlen=_SAMPLES)
+    while (any(counts) or len(counts) < _SAMPLES) and time.monotonic() < deadline:
         await asyncio.sleep(_COUNT_SECONDS)
-    return count
+        counts.append(await node.count_clients(key))
+    return max(counts)
 
 
 async def _is_healing_paused(node: Node, cluster: Cluster, topology: Topology) -> bool:

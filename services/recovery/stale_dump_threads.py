@@ -16,7 +16,7 @@ from services.config import Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
-from services.mysql.connection import Row
+from services.mysql.connection import Connection, Row
 from services.mysql.errors import MySQLError
 from services.mysql.server_identity import resolved_name
 from services.mysql.session import FencedSession, Mandate, MandateOverError
@@ -69,6 +69,8 @@ class StaleDumpThreads:
         except (MySQLError, MandateOverError) as error:
             outcome = f"its dump thread could not be killed: {error}"
         else:
+            if not threads and all(await asyncio.gather(*map(self._has_returned, absent))):
+                return  # the thread is a new one
             outcome = (
                 "killed its dump thread"
                 if threads
@@ -78,6 +80,14 @@ class StaleDumpThreads:
             f"{names} is unreachable but still connected to {master}, which blocks a failover: {outcome}"
         )
         self._event("analysis", message, master, view.cluster.name)
+
+    async def _has_returned(self, replica: Instance) -> bool:
+        try:
+            connection = await Connection.open(replica.key, login(self._settings()), timeout=_LOOKUP_SECONDS)
+        except MySQLError:
+            return False
+        connection.abort()
+        return True
 
     async def stop(self) -> None:
         tasks = list(self._tasks.values())

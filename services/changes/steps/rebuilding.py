@@ -78,7 +78,8 @@ async def check_can_copy(step: Step, env: Environment) -> str:
         versions.append(Version.parse(row["version"]).numbers)
         if "clone" not in plugins[key]:
             problems.append(
-                f"{key} lacks the clone plugin: add plugin-load-add = mysql_clone.so to its option file"
+                f"{key} lacks the clone plugin: add plugin-load-add = mysql_clone.so to its option file, "
+                "and restart"
             )
         if missing := missing_privileges(row["version"], grants, [ability]):
             problems.append(f"on {key}, orchestray's account lacks {missing}")

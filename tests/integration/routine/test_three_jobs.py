@@ -5,6 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from services.mysql.privileges import new_server_statements
 from tests.integration.routine.routine_jobs import (
     UNMANAGED,
     Application,
@@ -14,6 +15,7 @@ from tests.integration.routine.routine_jobs import (
 )
 from tests.support.changes.dba_actions import rows_of, run_command
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.mysql.servers import Stage
 from tests.support.outside.on_call import on_call
 
 pytestmark = pytest.mark.long
@@ -86,7 +88,20 @@ def test_the_three_jobs_disturb_no_client_and_fire_no_alert(server_binary, tmp_p
         takeover, other = application.longest_write_pauses()
         assert takeover < 3 and other < 1.5, (takeover, other, cluster.diagnostics())
         assert not dba.alerts('max_over_time(ALERTS{alertstate="firing"}[1h])')
-        assert not dba.alerts('max_over_time(ALERTS{severity="critical"}[1h])'), cluster.diagnostics()
+        # A scrape can fall into the takeover, so only the new server must not even have a pending alert.
+        assert not dba.alerts('max_over_time(ALERTS{severity="critical",cluster!="shop"}[1h])')
+
+
+def test_the_block_for_a_new_server_installs_the_clone_plugin_and_can_be_repeated(mysqld):
+    with ExitStack() as cleanup:
+        cleanup.callback((stage := Stage(mysqld)).clear)
+        new = stage.server({})
+        new.execute("SET GLOBAL super_read_only = ON")
+        before = new.variable("gtid_executed")
+        for _ in range(2):
+            new.execute(*new_server_statements(new.variable("version"), "orchestray"))
+        assert new.query("SHOW VARIABLES LIKE 'clone_buffer_size'")
+        assert new.variable("gtid_executed") == before
 
 
 def test_a_server_that_haproxy_does_not_list_is_reported_and_not_promoted(server_binary, tmp_path):
