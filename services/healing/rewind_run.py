@@ -149,8 +149,6 @@ class RewindRun(RebuildRun):
             if self._step(StepKind.UNDO_TRANSACTIONS).options != examined:
                 raise ChangeRefusedError("its transactions have changed since they were saved")
             verdict = await planner.decide(self._deletions, evidence)
-            # An earlier release that resumes this plan must find no step that attaches the server.
-            planner.plan = replace(planner.plan, steps=planner.plan.steps[: self._step(REWINDING[-1]).number])
             self._announce_plan()
             self._summary = f"it undid {planner.undone}, saved in {', '.join(evidence.files)}"
             entries = {_UNDONE_KIND: self._summary, APPROVED_KIND: approval(evidence.facts)}

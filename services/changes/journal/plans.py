@@ -40,7 +40,7 @@ PLAN_KIND, OPERATION_KIND = "plan", "operation"
 _STORED_AS = {
     StepKind.DISABLE_EVENTS: StepKind.STOP_SCHEDULER,
     StepKind.REFETCH_RELAY_LOG: StepKind.START_REPLICATION,
-    # This fails on a read-only server, so an earlier release ends the rewind and leaves the server tagged.
+    # An earlier release only shows these: it leaves a rewind open, and the server tagged.
     StepKind.UNDO_TRANSACTIONS: StepKind.VERIFY,
     StepKind.VERIFY_UNDO: StepKind.VERIFY,
     StepKind.RESET_POSITION: StepKind.VERIFY,

@@ -157,7 +157,7 @@ def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary,
             if release:
                 with cluster.node_down():
                     cluster.node.release = check_out(release, tmp_path)
-                assert await_rewind(cluster)["State"] == "failed"
+                cluster.node.wait_for_log("this version cannot resume rewind", 60)
             others.remove(second)
             cluster.until(lambda: cluster.rehearsal(second).get("Loss", {}).get("IsLossless"))
             assert cluster.client("rejoin", "-i", old.key).returncode == 1
@@ -167,6 +167,7 @@ def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary,
             assert third in others and commit(third) and not cluster.source_of(old)
         if release:
             assert "incomplete-copy" in tags_of(cluster, old)
-        else:
-            assert await_rewind(cluster)["State"] == "done" and cluster.source_of(old) == third.port
-            assert_same_rows(cluster)
+            with cluster.node_down():
+                cluster.node.release = None
+        assert await_rewind(cluster)["State"] == "done" and cluster.source_of(old) == third.port
+        assert_same_rows(cluster)
