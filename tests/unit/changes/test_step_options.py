@@ -6,12 +6,14 @@ import pytest
 
 from services.changes.journal.plans import decode_steps, encode_steps
 from services.changes.steps import actions
+from services.model.coordinates import BinlogCoordinates
 from services.model.external_channel import ExternalChannel
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.scheduled_event import ScheduledEvent
 from services.planning import step_options as options
 from services.planning.plan import Step
+from services.planning.rejoin.rewind import REWINDING
 from services.planning.step_kinds import StepKind
 
 A, B = InstanceKey("a", 3306), InstanceKey("fd00::2", 3307)
@@ -82,10 +84,20 @@ def test_a_refetch_is_journaled_as_a_step_that_earlier_releases_know():
     assert decode_steps([encoded]) == (step,)
 
 
+@pytest.mark.parametrize("kind", REWINDING)
+def test_a_rewind_is_journaled_as_steps_that_earlier_releases_know(kind):
+    typed = options.RewindOptions(BinlogCoordinates("binlog.000002", 4), "0-1-8..9", "0-1-7")
+    step = Step(number=1, stage=1, kind=kind, instance=A, options=typed)
+    (encoded,) = encode_steps([step])
+    assert (encoded.keys(), encoded["kind"]) == (RELEASED_FIELDS, "verify")
+    assert decode_steps([encoded]) == (step,)
+
+
 def test_every_family_of_options_has_an_example():
     examples = {
         options.ExternalOptions,
         options.RefetchOptions,
+        options.RewindOptions,
         *(type(typed) for _, typed, _ in RELEASED_ARGUMENTS),
     }
     assert examples == {kind.options for kind in StepKind}

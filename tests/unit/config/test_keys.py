@@ -88,6 +88,7 @@ OWN_DEFAULTS = {
     "SetupName": "orchestray",
     "FenceOldMasterSeconds": 86400,
     "RejoinPolicy": "none",
+    "RejoinByRewind": False,
     "DurabilityPolicy": "unmanaged",
     "OnLastReplicaLost": "block",
     "MoveScheduledEvents": False,

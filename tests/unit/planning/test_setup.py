@@ -24,7 +24,12 @@ MYSQL = {
 MARIADB = {"read_only": "OFF", "rpl_semi_sync_master_enabled": "ON", "rpl_semi_sync_slave_enabled": "ON"}
 DEFAULT, UNMANAGED = SetupGoal(), SetupGoal(is_manual=True)
 MANAGED = SetupGoal(is_managed=True, given_keys=frozenset({"DurabilityPolicy"}))
-RECOMMENDED = {"DurabilityPolicy": "lossless", "RejoinPolicy": "rebuild", "RecoveryPeriodBlockSeconds": 60}
+RECOMMENDED = {
+    "DurabilityPolicy": "lossless",
+    "RejoinPolicy": "rebuild",
+    "RejoinByRewind": True,
+    "RecoveryPeriodBlockSeconds": 60,
+}
 COMPLETE = replace(MANAGED, given_keys=frozenset(RECOMMENDED))
 ON_MARIADB = {"version": "10.11.8-MariaDB", "flavor": "MariaDB", "using_mariadb_gtid": True}
 
@@ -97,7 +102,8 @@ def test_a_server_without_clone_or_a_script_is_only_rejoined():
 def test_a_key_that_the_operator_has_set_is_not_changed(name):
     everything = added_keys(plain_plan(DEFAULT, names="a"))
     plan = plain_plan(SetupGoal(given_keys=frozenset({name})), names="a")
-    assert everything.keys() - added_keys(plan).keys() == {name}
+    assert everything.keys() - added_keys(plan).keys() - {"RejoinByRewind"} == {name}
+    assert ("RejoinByRewind" in added_keys(plan)) is (name != "RejoinPolicy")
     assert ("mysql_clone.so" in str(plan)) is (name != "RejoinPolicy")
 
 
