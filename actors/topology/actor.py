@@ -189,7 +189,7 @@ class TopologyActor:
         """Reread the registrations from the store, and report the resulting findings to the Leader."""
         running = self._running
         await running.servers.synchronise()
-        running.report_again()
+        running.report_unresolved()
         running.gateways.changed()
 
     # for gateways; see `KnownServers` for the methods without a docstring

@@ -240,8 +240,13 @@ class RunningTopology:
             await asyncio.sleep(2 * (time.monotonic() - began))
 
     def report_again(self) -> None:
-        """Report all problems again, after a change of registrations or of leadership."""
+        """Report all problems again, after a change of leadership."""
         self.findings.forget_reported()
+        self.analyse()
+
+    def report_unresolved(self) -> None:
+        """Report the known problems again, because a new registration may allow their recovery."""
+        self.findings.forget_unresolved()
         self.analyse()
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:

@@ -5,11 +5,14 @@ and replays the replies of a real one. There are also real clusters, whose maste
 
 At first all servers are up. Once the node has polled them all, some fail: they refuse connections, hang, or
 drop packets. The responders record the time of each poll, so the node does not measure itself.
+
+With ``--against``, only the CPU time and memory at rest are measured. ``--counts`` needs no node.
 """
 
 from __future__ import annotations
 
 import argparse
+import asyncio
 import json
 import os
 import signal
@@ -24,11 +27,14 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from scripts.benchmarks.api_requests import read_for
+from scripts.benchmarks.comparison import parse_arguments, run_or_compare
 from scripts.benchmarks.failover import Failover, two_failovers
 from scripts.benchmarks.harness import TABLE, Service, Writer, wait_for, wait_settled
 from scripts.benchmarks.processes import TICKS, cpu_seconds, usage_by_pid
+from scripts.benchmarks.responders.counts import count_work
 from scripts.benchmarks.responders.fleet import Fleet
 from scripts.benchmarks.responders.profiles import profile
+from scripts.benchmarks.responders.resting import resting_figures
 from scripts.benchmarks.responders.slopes import print_slopes
 from scripts.benchmarks.responders.staleness import ages, longest_pauses, quantile
 from scripts.benchmarks.responders.templates import Template, Templates, start_templates
@@ -47,6 +53,7 @@ _DETECTED_SECONDS = 8.0
 _STORM_SECONDS = 15.0
 _ROUTING_MS = 100.0
 _WORST = 5
+_COUNTED_ROUNDS = 12
 _LINES = 60
 _FREQUENT = ("check", "watching")
 """The kinds of log lines that a node prints for each dead server."""
@@ -79,7 +86,8 @@ def main() -> None:
     parser.add_argument(
         "--profile", type=Path, metavar="FOLDER", help="profile the actors first, into this folder"
     )
-    arguments = parser.parse_args()
+    parser.add_argument("--counts", action="store_true", help="only count reports, analyses and bytes")
+    arguments = parse_arguments(parser)
     for servers in arguments.servers:
         if servers % arguments.per_cluster or arguments.per_cluster < 2:
             parser.error(f"--servers {servers} is no multiple of --per-cluster {arguments.per_cluster}")
@@ -91,10 +99,28 @@ def main() -> None:
             topology, found = start_templates(_FLAVOURS[name](), folder / name, accounts)
             cleanups.callback(topology.stop)
             templates |= found
+        if arguments.counts or arguments.against:
+            fleets = [
+                cleanups.enter_context(Fleet(templates, size, arguments.per_cluster, arguments.responders))
+                for size in sorted(arguments.servers)
+            ]
+            _measure_rest(arguments, fleets, folder)
+            return
         runs = [_run(arguments, servers, templates, accounts, folder) for servers in arguments.servers]
     if len(set(arguments.servers)) > 1:
         print_slopes({run.servers: run.costs for run in runs})
     sys.exit(0 if all(run.is_good for run in runs) else 1)
+
+
+def _measure_rest(arguments: argparse.Namespace, fleets: Sequence[Fleet], folder: Path) -> None:
+    if arguments.counts:
+        for fleet in fleets:
+            print(f"{fleet.size} servers, polled {_COUNTED_ROUNDS} times each:")
+            for name, count in asyncio.run(count_work(fleet, _COUNTED_ROUNDS)).items():
+                print(f"    {name:<44}{count:>10}")
+        return
+    settings = {"InstancePollSeconds": arguments.poll_seconds, "ProbeActorsMax": arguments.actors or 0}
+    run_or_compare(arguments, lambda: resting_figures(fleets, settings, folder, arguments.seconds))
 
 
 def _run(
@@ -133,7 +159,7 @@ class Run:
         self._arguments = arguments
         self._fleet = fleet
         self._real = real
-        self.servers = sum(len(cluster.servers) for cluster in fleet.clusters)
+        self.servers = fleet.size
         self.is_good = True
         """Whether all targets were met."""
         self.costs: dict[str, tuple[float, float]] = {}
@@ -141,10 +167,8 @@ class Run:
         self._began = time.perf_counter()
         settings: dict[str, object] = {
             "InstancePollSeconds": arguments.poll_seconds,
-            "MySQLTopologyUser": fleet.account.user,
-            "MySQLTopologyPassword": fleet.account.password,
+            **fleet.settings,
             "DiscoverySeeds": [*fleet.masters, *(str(topology.master.key) for topology in real)],
-            "RecoverMasterClusterFilters": [r"^127\.0\.0\.1:"],  # responders cannot be changed
         }
         if arguments.actors:
             settings["ProbeActorsMax"] = arguments.actors

@@ -85,6 +85,7 @@ class ClusterIdentities:
         self._save_polls = save_polls
         self._records: dict[str, StoredCluster] = {}
         self._deposed: tuple[DeposedMaster, ...] = ()
+        self._indexed = self._deposed, frozenset[InstanceKey]()
         self._assumed: dict[DeposedMaster, float] = {}  # deposals that are not stored, and when they expire
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
@@ -95,7 +96,10 @@ class ClusterIdentities:
 
     @property
     def deposed_keys(self) -> frozenset[InstanceKey]:
-        return frozenset(deposed.key for deposed in self._deposed)
+        """Cached, because each check for outside promotions asks once for every cluster."""
+        if self._indexed[0] is not self._deposed:
+            self._indexed = self._deposed, frozenset(deposed.key for deposed in self._deposed)
+        return self._indexed[1]
 
     def deposed_to_recheck(self, now: str) -> frozenset[InstanceKey]:
         """Return the deposed masters to which a connection is still attempted on every heartbeat."""

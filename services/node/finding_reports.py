@@ -70,6 +70,9 @@ class Findings:
         self._urgent.clear()
         self._reported = -1
 
+    def forget_unresolved(self) -> None:
+        self.forget_clusters(*self._urgent)
+
     def forget_clusters(self, *names: str) -> None:
         """Force a full report of these clusters only. Reporting all of them is slow in a large fleet."""
         for name in names:

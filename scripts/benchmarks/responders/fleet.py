@@ -54,6 +54,24 @@ class Fleet:
     def masters(self) -> list[str]:
         return [str(cluster.master) for cluster in self.clusters]
 
+    @property
+    def size(self) -> int:
+        return sum(len(cluster.servers) for cluster in self.clusters)
+
+    @property
+    def settings(self) -> dict[str, object]:
+        """The keys with which a node monitors this fleet."""
+        return {
+            "MySQLTopologyUser": self.account.user,
+            "MySQLTopologyPassword": self.account.password,
+            "DiscoverySeeds": self.masters,
+            "RecoverMasterClusterFilters": [r"^127\.0\.0\.1:"],  # responders cannot be changed
+        }
+
+    def set_time(self, seconds: float) -> None:
+        """Let the servers answer as they would this long after their start, until the next call."""
+        self._call_all("set_time", seconds)
+
     def unpolled(self) -> list[str]:
         """Return the healthy servers that have not been polled yet."""
         return [name for part in self._call_all("unpolled") for name in part]

@@ -1,13 +1,14 @@
 """Build a simulated server's reply from the reply of a real template server.
 
 The template's names, addresses, ids and GTID sets are replaced with the simulated server's. A row about the
-template's replica is repeated for each replica. Numbers that change over time have a fixed width, so a reply
-is encoded once and only their digits are rewritten.
+template's replica is repeated for each replica. As on a busy server, positions gain digits, logs rotate, and
+the SQL thread's state changes. A reply is encoded again only if one of these values changes its length.
 """
 
 from __future__ import annotations
 
 import re
+import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -15,12 +16,21 @@ from scripts.benchmarks.responders.members import Cluster, Identity
 from scripts.benchmarks.responders.packets import NULL, length
 from scripts.benchmarks.responders.templates import Result, Template
 
-__all__ = ["Reply", "ReplyPattern", "Words", "changing_numbers", "words_of"]
+__all__ = ["Reply", "ReplyPattern", "Words", "changing_values", "words_of"]
 
 _DUMP_PORT = 40000
-_TRANSACTION, _POSITION, _UPTIME, _LAG = b"\xfetransact\xfe", b"\xfeposition\xfe", b"\xfeuptime\xfe", b"\xfe"
-"""Placeholders for the changing numbers, each as long as its number. No text contains these bytes."""
-_MARKS = re.compile(b"|".join((_TRANSACTION, _POSITION, _UPTIME, _LAG)))
+_TRANSACTION, _POSITION, _UPTIME, _LAG, _FILE, _STATE = (b"\xfe%c" % letter for letter in b"TPULFS")
+"""Placeholders for the changing values. No text contains these bytes."""
+_MARKS = re.compile(b"(\xfe.)")
+_LOG_FILE = re.compile(rb"^((?:binlog|relay)\.)\d{6}$")
+_STATE_COLUMNS = ("Replica_SQL_Running_State", "Slave_SQL_Running_State")
+_STATES = (
+    *5 * [b"Replica has read all relay log; waiting for more updates"],
+    b"Reading event from the relay log",
+    b"Waiting for dependent transaction to commit",
+)
+"""With these, about 70 % of a replica's polls find the usual state, as under load."""
+_FILE_TRANSACTIONS = 2000
 _BEHIND = ("Seconds_Behind_Source", "Seconds_Behind_Master")
 _TRANSACTION_BYTES = 300
 _START = 1_000_000_000
@@ -34,54 +44,70 @@ _Cell = bytes | tuple[bytes, ...] | None
 """A cell of a row. In a tuple, every second element is a word to replace."""
 
 
-def changing_numbers(seconds: float, per_second: float, lag: int) -> dict[bytes, bytes]:
-    """Return a server's changing numbers after ``seconds`` at ``per_second`` transactions per second."""
+def changing_values(seconds: float, per_second: float, lag: int, offset: int) -> dict[bytes, bytes]:
+    """Return a server's changing values after ``seconds``. Clusters rotate their logs by their ``offset``."""
     done = int((seconds - lag) * per_second)
+    file, in_file = divmod(_START + offset + done, _FILE_TRANSACTIONS)
     return {
-        _TRANSACTION: b"%010d" % (_START + done),
-        _POSITION: b"%010d" % (_START + done * _TRANSACTION_BYTES),
-        _UPTIME: b"%08d" % (_START // 100 + int(seconds)),
+        _TRANSACTION: b"%d" % (_START + done),
+        _POSITION: b"%d" % ((in_file + 1) * _TRANSACTION_BYTES),
+        _FILE: b"%06d" % file,
+        _UPTIME: b"%d" % (_START // 100 + int(seconds)),
         _LAG: b"%d" % min(lag, _LONGEST_LAG),
+        _STATE: _STATES[zlib.crc32(b"%f" % (seconds + offset)) % len(_STATES)],
     }
 
 
 class Reply:
-    """The bytes of a reply, and the offsets of its changing numbers."""
+    """The bytes of a reply, and the offsets of its changing values."""
 
-    __slots__ = ("_data", "_places", "is_poll")
+    __slots__ = ("_data", "_payloads", "_places", "is_poll")
 
     def __init__(self, payloads: Iterable[bytes | Sequence[bytes | None]], *, is_poll: bool) -> None:
-        """Encode the packets, each given as bytes or as the cells of a row."""
+        """Each packet is given as bytes or as the cells of a row."""
         self.is_poll = is_poll
+        self._payloads = [one if isinstance(one, bytes) else _pieces(one) for one in payloads]
         self._data = bytearray()
         self._places: list[tuple[int, int, bytes]] = []
-        for number, payload in enumerate(payloads, 1):
-            start = len(self._data)
-            self._data += b"\0\0\0%c" % (number & 255)
-            if isinstance(payload, bytes):
-                self._data += payload
-            else:
-                for cell in payload:
-                    self._append(cell)
-            self._data[start : start + 3] = (len(self._data) - start - 4).to_bytes(3, "little")
 
-    def at(self, numbers: Mapping[bytes, bytes]) -> bytearray:
-        """Return the reply with these numbers filled in. The next call reuses the buffer."""
+    def at(self, values: Mapping[bytes, bytes]) -> bytearray:
+        """Return the reply with these values filled in. The next call reuses the buffer."""
+        if not self._data or any(len(values[mark]) != end - start for start, end, mark in self._places):
+            self._encode(values)
         data = self._data
         for start, end, mark in self._places:
-            data[start:end] = numbers[mark]
+            data[start:end] = values[mark]
         return data
 
-    def _append(self, cell: bytes | None) -> None:
-        if cell is None:
-            self._data.append(NULL)
-            return
-        self._data += length(len(cell))
-        place = len(self._data)
-        self._data += cell
-        self._places += [
-            (place + mark.start(), place + mark.end(), mark[0]) for mark in _MARKS.finditer(cell)
-        ]
+    def _encode(self, values: Mapping[bytes, bytes]) -> None:
+        data, self._places = bytearray(), []
+        for number, payload in enumerate(self._payloads, 1):
+            start = len(data)
+            data += b"\0\0\0%c" % (number & 255)
+            for piece in [payload] if isinstance(payload, bytes) else payload:
+                if isinstance(piece, bytes):
+                    data += piece
+                    continue
+                data += length(sum(len(values.get(part, part)) for part in piece))
+                for part in piece:
+                    if part in values:
+                        self._places.append((len(data), len(data) + len(values[part]), part))
+                    data += values.get(part, part)
+            data[start : start + 3] = (len(data) - start - 4).to_bytes(3, "little")
+        self._data = data
+
+
+def _pieces(cells: Sequence[bytes | None]) -> bytes | list[bytes | list[bytes]]:
+    """Encode a row, except its cells with placeholders, which are split at those."""
+    pieces: list[bytes | list[bytes]] = []
+    fixed = b""
+    for cell in cells:
+        if cell and _MARKS.search(cell):
+            pieces += fixed, _MARKS.split(cell)
+            fixed = b""
+        else:
+            fixed += bytes([NULL]) if cell is None else length(len(cell)) + cell
+    return [*pieces, fixed] if pieces else fixed
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +169,10 @@ class ReplyPattern:
                 yield _UPTIME
             elif name in _BEHIND:
                 yield _LAG
+            elif name in _STATE_COLUMNS:
+                yield _STATE
+            elif log := _LOG_FILE.match(cell):
+                yield log[1] + _FILE
             else:
                 text = self._executed.sub(rb"\1" + _TRANSACTION, cell)
                 parts = tuple(self._words.split(self._positions.sub(_POSITION, text)))

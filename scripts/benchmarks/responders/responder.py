@@ -72,6 +72,7 @@ class Responder:
         self._patterns: dict[tuple[str, str, tuple[bytes, ...], bytes], ReplyPattern] = {}
         self._refused: Counter[str] = Counter()
         self._began = time.monotonic()
+        self._set_time: float | None = None
         account = next(iter(templates.values())).account
         self._login = account.user, scramble(account.password)
         self._servers: list[Server] = []
@@ -98,7 +99,7 @@ class Responder:
         toggled_at = time.monotonic()
         with contextlib.suppress(EOFError):
             while True:
-                if time.monotonic() - toggled_at > _TOGGLE_SECONDS:
+                if time.monotonic() - toggled_at > _TOGGLE_SECONDS and self._set_time is None:
                     toggled_at = time.monotonic()
                     self._toggle_applier()
                 for descriptor, _ in self._epoll.poll(_TOGGLE_SECONDS):
@@ -113,6 +114,9 @@ class Responder:
             server.change(self._templates[server.cluster.flavour, role])
 
     # Methods that the benchmark calls through the pipe
+
+    def set_time(self, seconds: float) -> None:
+        self._set_time = seconds
 
     def unpolled(self) -> list[str]:
         """Return the healthy servers that have not been polled yet."""
@@ -224,7 +228,7 @@ class Responder:
             self._answer_new(client, payload)
             return
         now = time.monotonic()
-        self._send(client, reply.at(server.numbers(now - self._began)))
+        self._send(client, reply.at(server.values(self._set_time or now - self._began)))
         if reply.is_poll:
             server.polled.append(now)
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import socket
+import zlib
 from array import array
 from typing import Literal
 
 from scripts.benchmarks.responders.members import Cluster, Identity
-from scripts.benchmarks.responders.replies import Reply, ReplyPattern, Words, changing_numbers, words_of
+from scripts.benchmarks.responders.replies import Reply, ReplyPattern, Words, changing_values, words_of
 from scripts.benchmarks.responders.templates import Template
 from tests.support.mysql.bad_servers import fill_backlog
 
@@ -36,7 +37,7 @@ class Server:
         self.listener.setblocking(False)
         self.replies: dict[tuple[tuple[bytes, ...], bytes], Reply] = {}
         """The cached replies, by session and command."""
-        self._lag = lag
+        self._lag, self._offset = lag, zlib.crc32(cluster.master.hostname.encode()) % 10_000
         self._words: tuple[Words, list[Words]] | None = None
         self._fillers: list[socket.socket] = []
 
@@ -45,9 +46,9 @@ class Server:
             self._words = words_of(self.template, self.cluster, self.identity)
         return pattern.reply(*self._words, is_poll=is_poll)
 
-    def numbers(self, seconds: float) -> dict[bytes, bytes]:
-        """Return the server's changing numbers after the fleet has run for ``seconds``."""
-        return changing_numbers(seconds, _PER_SECOND, self._lag)
+    def values(self, seconds: float) -> dict[bytes, bytes]:
+        """Return the server's changing values after the fleet has run for ``seconds``."""
+        return changing_values(seconds, _PER_SECOND, self._lag, self._offset)
 
     def change(self, template: Template | None = None) -> None:
         """Clear the cached replies after a change of the cluster, or of the server's role and template."""

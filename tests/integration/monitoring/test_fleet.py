@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from scripts.benchmarks.responders.counts import count_work
 from scripts.benchmarks.responders.fleet import Fleet
 from scripts.benchmarks.responders.members import Identity
 from scripts.benchmarks.responders.templates import start_templates
@@ -20,8 +21,6 @@ from services.mysql.poll import PolledServer
 from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from tests.support.folders import short_directory
-
-pytestmark = pytest.mark.long
 
 
 @pytest.fixture
@@ -53,6 +52,7 @@ def keys(servers: list[Identity]) -> list[InstanceKey]:
     return sorted(InstanceKey(server.host, server.port) for server in servers)
 
 
+@pytest.mark.long
 async def test_each_responder_is_polled_as_a_server_of_its_own_cluster(fleet: Fleet) -> None:
     for cluster in fleet.clusters:
         master = await poll(fleet, cluster.master)
@@ -67,6 +67,7 @@ async def test_each_responder_is_polled_as_a_server_of_its_own_cluster(fleet: Fl
     assert str(fleet.clusters[0].replicas[2]) in fleet.unpolled()
 
 
+@pytest.mark.long
 async def test_responders_refuse_statements_that_change_a_server(fleet: Fleet) -> None:
     async with connected(fleet, fleet.clusters[0].master) as server:
         for statement in ("SET GLOBAL read_only = 1", "SELECT 1; STOP SLAVE", "SELECT GET_LOCK('a', 0)"):
@@ -76,6 +77,7 @@ async def test_responders_refuse_statements_that_change_a_server(fleet: Fleet) -
     assert rows == [[{"a": "STOP; SLAVE"}]]
 
 
+@pytest.mark.long
 async def test_dead_responders_refuse_hang_or_drop_connections(fleet: Fleet) -> None:
     deaths = fleet.die(0.5)
     found = {}
@@ -89,3 +91,9 @@ async def test_dead_responders_refuse_hang_or_drop_connections(fleet: Fleet) -> 
         "hangs": CheckOutcome.SILENT,
         "drops": CheckOutcome.UNREACHABLE,
     }
+
+
+async def test_busy_but_healthy_servers_cause_no_full_report_and_no_analysis(fleet: Fleet) -> None:
+    counts = await count_work(fleet, 150)  # long enough for each binary log to rotate
+    assert (counts["polls"], counts["full reports"], counts["cluster analyses"]) == (1500, 0, 0)
+    assert 0 < counts["bytes to Topology"] / counts["polls"] < 1000

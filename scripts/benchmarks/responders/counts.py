@@ -1,0 +1,77 @@
+"""Count the work that a fleet's polls cause. Unlike CPU times, these figures repeat.
+
+The polls take the same path as in a node, but in one process and on a virtual clock. There is no store, and
+so no cluster record, whose GTID set causes one more analysis a minute for each cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+from collections import Counter
+from collections.abc import Sequence
+
+from scripts.benchmarks.responders.fleet import Fleet
+from services.config import from_mapping
+from services.model.instance import CheckOutcome, Observation
+from services.model.keys import InstanceKey
+from services.model.poll_reports import FullReport
+from services.monitoring.inventory import Inventory
+from services.monitoring.transport.report_exchange import ReportSender, decode_reports, encode_reports
+from services.monitoring.transport.topology_difference import difference
+from services.mysql.connection import Login
+from services.mysql.poll import PolledServer
+from services.policies.polling import inventory_policy
+
+__all__ = ["count_work"]
+
+_POLL_SECONDS = 5
+_TIMEOUT_SECONDS = 30.0
+_WARM_UP_ROUNDS = 3
+_UTC = "2026-01-01T00:00:00Z"
+
+
+async def count_work(fleet: Fleet, rounds: int) -> Counter[str]:
+    """Poll each server ``rounds`` times, and return the totals. The fleet's time no longer runs by itself."""
+    login = Login(fleet.account.user, fleet.account.password)
+    keys = [InstanceKey(one.host, one.port) for cluster in fleet.clusters for one in cluster.servers]
+    servers = [await PolledServer.connect(key, login, timeout=_TIMEOUT_SECONDS) for key in keys]
+    path, totals = _ReportPath(keys), Counter[str]()
+    try:
+        for number in range(1, _WARM_UP_ROUNDS + rounds + 1):
+            fleet.set_time(now := float(number * _POLL_SECONDS))
+            counted = path.carry([await _poll(server) for server in servers], now)
+            totals.update(counted if number > _WARM_UP_ROUNDS else {})
+    finally:
+        await asyncio.gather(*(server.connection.close() for server in servers))
+    return totals
+
+
+async def _poll(server: PolledServer) -> Observation:
+    instance = await server.poll(timeout=_TIMEOUT_SECONDS)
+    return Observation(key=instance.key, outcome=CheckOutcome.OK, partial_success=True, instance=instance)
+
+
+class _ReportPath:
+    def __init__(self, keys: Sequence[InstanceKey]) -> None:
+        settings = from_mapping({"BackendDB": "sqlite", "SQLite3DataFile": "unused"}).settings
+        self._sender, self._inventory = ReportSender(), Inventory(inventory_policy(settings))
+        for key in keys:
+            self._inventory.add(key, 0.0)
+
+    def carry(self, polls: Sequence[Observation], now: float) -> Counter[str]:
+        inventory, counts = self._inventory, Counter(polls=len(polls))
+        before, changes = inventory.last_topology, inventory.changed_instances.number
+        analyses = inventory.last_findings.clusters.number
+        for seen in polls:
+            self._sender.add(seen, now)
+        while reports := self._sender.take(now):
+            counts["full reports"] += sum(isinstance(report, FullReport) for _, report in reports)
+            counts["bytes to Topology"] += len(sent := encode_reports(reports))
+            self._sender.confirm_delivery(inventory.read(decode_reports(sent), now=now, utc=_UTC)[1])
+        analysed = inventory.findings(now).clusters.since(analyses)
+        after, changed = inventory.last_topology, inventory.changed_instances.since(changes)
+        counts["cluster analyses"] = len(after.clusters if analysed is None else analysed)
+        pushed = difference(before, after, after.instances if changed is None else changed)
+        counts["bytes to a gateway"] = len(pickle.dumps(pushed, protocol=5))
+        return counts
