@@ -19,6 +19,7 @@ from services.planning.operations.retirement import RETIRE
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild
 from services.planning.rejoin.rejoin import REJOIN
+from services.planning.rejoin.rewind import REWIND, plan_rewind
 
 __all__ = ["RemedyChecker", "commands_in"]
 
@@ -71,6 +72,8 @@ class RemedyChecker:
         is_forced = not {"--accept-loss", "--force"}.isdisjoint(words)
         if name == REBUILD:
             plan = self._plan_rebuild(server, other, servers, policy)
+        elif name == REWIND:
+            plan = plan_rewind(key, master, policy.servers(servers), policy.rejoin)
         elif OPERATION_KINDS[name].is_forced_takeover and (is_forced or not server.is_last_check_valid):
             promotion = replace(policy.takeover.promotion, designated=other, forced=is_forced, reopens=True)
             plan = rehearse("", server, self.topology.replicas_of(key), promotion, servers).decided

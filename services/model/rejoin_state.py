@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from services.cluster_record.record import MemberState, Role
+from services.model.abilities import Feature
 from services.model.binlog_gap import why_behind_gap, without_unlogged_history
 from services.model.channel import ThreadState, is_relay_log_error
 from services.model.gtid import GtidSet, GtidSyntaxError
@@ -283,10 +284,15 @@ def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:
             f"{new} fetches those of its external source while that source is reachable; if any remain, "
             f"save those that you need, then {rebuild_advice(deposed)}"
         )
-    if deposed.is_mariadb or deposed.is_replica or needs_rebuild or is_restored_master(deposed, master):
-        return f"save any that you need, then {rebuild_advice(deposed)}"
+    advice = f"save any that you need, then {rebuild_advice(deposed)}"
+    if deposed.is_replica or needs_rebuild or is_restored_master(deposed, master):
+        return advice
+    if all(feature is not Feature.REWIND for feature, _ in deposed.missing_feature_privileges):
+        advice += f"; `orchestray -c rewind -i {key} --dry-run` shows whether it can do without a copy"
+    if deposed.is_mariadb:
+        return advice
     # Changing only the GTID sets would leave rows that vanish when the server is promoted and replaced again.
     return (
-        f"save any that you need, then {rebuild_advice(deposed)}; or undo their changes on {key} by hand, "
+        f"{advice}; or undo their changes on {key} by hand, "
         "and only then use gtid-errant-inject-empty or gtid-errant-reset-master, followed by rejoin"
     )

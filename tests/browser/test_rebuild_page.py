@@ -1,10 +1,11 @@
-"""A rebuild from the page: its warning, its confirmation and its end."""
+"""A rebuild or a rewind from the page: its warning, its confirmation and its end."""
 
 from __future__ import annotations
 
 import pytest
 from playwright.sync_api import expect
 
+from tests.integration.rewind.crashes import assert_same_rows, crash, rewindable_cluster
 from tests.support.changes.dba_actions import detach, run_command
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.waiting import MARGIN
@@ -51,3 +52,19 @@ def test_a_rebuild_that_was_requested_elsewhere_is_shown_and_stopped(mariadbd, o
         expect(running).to_be_hidden()
         expect(rows).to_contain_text("did not finish")
         expect(page.get_by_role("button", name="Needs attention 1")).to_be_visible()
+
+
+@pytest.mark.long
+def test_an_old_master_is_rewound_from_the_page(mariadbd, open_page):
+    with rewindable_cluster(mariadbd) as cluster:
+        old = cluster.start_node(InstancePollSeconds=1, RejoinPolicy="auto").wait_settled()
+        new = crash(cluster, old)
+        cluster.node.wait_for_log(f"{old.key} is deposed and reachable again", 30)
+        page = open_page(cluster, f"cluster/{new.key}/{old.host}/{old.port}")
+        page.get_by_role("button", name="Rewind…", exact=True).click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog).to_contain_text("app.written (1 row inserted)")
+        dialog.get_by_role("button", name="Undo its transactions and rejoin").click()
+        expect(page.locator(".toast")).to_contain_text("is rewound", timeout=60_000 * MARGIN)
+        cluster.wait_settled()
+        assert_same_rows(cluster)

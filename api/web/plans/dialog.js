@@ -73,7 +73,7 @@ function PlanDialog({ action, close, open }) {
       ${plan.undo && html`<p class="note"><${Named} text=${plan.undo} /></p>`}${!progress && fields(true)}`}
     ${locked && !progress && html`<p class="refusal"><${Mark} name="warn" /><span>${locked}</span></p>`}
     ${plan && !progress && html`<${Command} text=${plan.command || action.command?.(values) || ''} />`}
-    ${progress ? html`<${Doing} isFinal=${['rebuild', 'rewind'].includes(action.id)} progress=${progress} close=${close} />` : html`<div class="doing">
+    ${progress ? html`<${Doing} id=${action.id} progress=${progress} close=${close} />` : html`<div class="doing">
       <button type="button" class="button" ref=${cancel} autofocus=${!action.fields || action.fields[0]?.kind === 'check'} onClick=${close}>Cancel</button>
       <button type="submit" class=${`button ${plan?.isDestructive || action.isDanger ? 'danger' : 'primary'}`} ref=${go} disabled=${Boolean(!plan || locked)}>${plan?.verb || action.verb}</button></div>`}
   </form>`;
@@ -96,8 +96,9 @@ function Steps({ steps, progress }) {
   })}</ol>`;
 }
 
-/** @param {{ isFinal: boolean, progress: Progress, close: () => void }} props `isFinal`: it cannot be rolled back */
-function Doing({ isFinal, progress, close }) {
+/** @param {{ id: string, progress: Progress, close: () => void }} props */
+function Doing({ id, progress, close }) {
+  const isFinal = ['rebuild', 'rewind'].includes(id); // these cannot be rolled back
   const [text, setText] = useState('');
   const running = progress.steps.find((one) => one.State === 'running');
   const end = async () => {
@@ -105,7 +106,7 @@ function Doing({ isFinal, progress, close }) {
     try { await change(`cancel-operation/${progress.uid}`); } catch (error) { setText(error instanceof Error ? error.message : ''); }
   };
   return html`<p class="note" role="status">${text || (isFinal && running && sentence(running.Message)) || 'Running. It continues if you close this dialog.'}</p>
-    <div class="doing">${progress.uid && html`<button type="button" class="button" disabled=${Boolean(text)} onClick=${end}>${isFinal ? 'Stop the rebuild' : 'Stop and roll back'}</button>`}
+    <div class="doing">${progress.uid && html`<button type="button" class="button" disabled=${Boolean(text)} onClick=${end}>${isFinal ? `Stop the ${id}` : 'Stop and roll back'}</button>`}
     <button type="button" class="button" autofocus onClick=${close}>Close</button></div>`;
 }
 

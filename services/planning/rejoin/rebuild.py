@@ -164,7 +164,7 @@ def steps_after_copy(
     *prepare, join = attach_steps(
         target, master, servers, rules, may_acknowledge=not delay_seconds, has_own_channel=target.is_replica
     )
-    forget = step(target, StepKind.FORGET_SOURCE, "remove the replication channel copied from the donor")
+    forget = step(target, StepKind.FORGET_SOURCE, "remove any replication channel that it has")
     delay = step(
         target,
         StepKind.SET_DELAY,
@@ -175,7 +175,7 @@ def steps_after_copy(
     events = step(
         target,
         StepKind.DISABLE_EVENTS,
-        "disable the scheduled events that came with the copy",
+        "disable its scheduled events",
         required=False,
     )
     return [*prepare, events, forget, join, *([delay] if delay_seconds else [])]

@@ -56,6 +56,9 @@ def test_a_requested_rewind_says_what_it_undoes(server_binary):
         commit(old)
         new = crash(cluster, old)
         cluster.node.wait_for_log(f"{old.key} is deposed and reachable again", 30)
+        cluster.node.wait_for_log("DeposedMasterStructureWarning", 30)
+        assert "not possible now" not in cluster.node.log_text
+        assert f"orchestray -c rewind -i {old.key} --dry-run" in cluster.node.log_text
         plan = cluster.until(lambda: cluster.client("rewind", "-i", old.key, "--dry-run").stdout)
         assert (
             "app.written (1 row inserted)" in plan and f"all binary logs on {old.key} will be deleted" in plan
