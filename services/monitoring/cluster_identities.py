@@ -85,7 +85,7 @@ class ClusterIdentities:
         self._save_polls = save_polls
         self._records: dict[str, StoredCluster] = {}
         self._deposed: tuple[DeposedMaster, ...] = ()
-        self._indexed = self._deposed, frozenset[InstanceKey]()
+        self._indexed: tuple[object, frozenset[InstanceKey]] = None, frozenset()
         self._assumed: dict[DeposedMaster, float] = {}  # deposals that are not stored, and when they expire
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()

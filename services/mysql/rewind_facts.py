@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from services.model.abilities import Feature
 from services.model.row_changes import TableName
+from services.model.versions import Version
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.literals import quoted_text
@@ -57,7 +58,7 @@ async def read_rewind_facts(connection: Connection, names: Collection[TableName]
         for name, value in variables.items()
         if name.startswith("replicate_") and name.endswith(("_db", "_table"))
     )
-    tables = {name: await _read_table(connection, name) for name in names}
+    tables = {name: await _read_table(connection, name, version) for name in names}
     return replace(
         facts,
         has_filters=bool(status["Binlog_Do_DB"] or status["Binlog_Ignore_DB"]) or has_replication_filters,
@@ -69,18 +70,26 @@ async def read_rewind_facts(connection: Connection, names: Collection[TableName]
     )
 
 
-async def _read_table(connection: Connection, name: TableName) -> Table | None:
+async def _read_table(connection: Connection, name: TableName, version: str) -> Table | None:
     where = f"WHERE TABLE_SCHEMA = {quoted_text(name.schema)} AND TABLE_NAME = {quoted_text(name.name)}"
-    kinds, columns = await connection.query(
+    has_functional = not dialect_for(version).mariadb and Version.parse(version).numbers >= (8, 0, 13)
+    kinds, columns, indexes = await connection.query(
         f"SELECT TABLE_TYPE AS kind FROM information_schema.TABLES {where}; "
-        f"SELECT COLUMN_NAME AS name, COLUMN_KEY AS role FROM information_schema.COLUMNS {where} "
-        "ORDER BY ORDINAL_POSITION",
+        "SELECT COLUMN_NAME AS name, COLUMN_KEY AS role, DATA_TYPE AS type, GENERATION_EXPRESSION AS formula "
+        f"FROM information_schema.COLUMNS {where} ORDER BY ORDINAL_POSITION; "
+        f"SELECT {'EXPRESSION' if has_functional else 'NULL'} AS formula "
+        f"FROM information_schema.STATISTICS {where}",
         timeout=_SECONDS,
     )
     if len(kinds) != 1 or not columns:
         return None
-    has_key = any(_text(column["role"]) == "PRI" for column in columns)
-    return Table(_text(kinds[0]["kind"]), tuple(_text(column["name"]) for column in columns), has_key)
+    return Table(
+        _text(kinds[0]["kind"]),
+        tuple(_text(column["name"]) for column in columns),
+        has_key=any(_text(column["role"]) == "PRI" for column in columns),
+        timestamps=tuple(_text(column["name"]) for column in columns if _text(column["type"]) == "timestamp"),
+        expressions=tuple(_text(row["formula"]) for row in (*columns, *indexes) if row["formula"]),
+    )
 
 
 def _text(value: object) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from services.config import Settings
@@ -29,7 +29,13 @@ async def rewind_notes(servers: Sequence[Instance], settings: Settings) -> list[
         with suppress(MySQLError):  # other notes name a server that cannot be read
             async with await Connection.open(server.key, login(settings), timeout=_CONNECT_SECONDS) as link:
                 facts = await read_rewind_facts(link, ())
-            mixed = ["binlog_format is MIXED, which logs most writes as statements"]
-            for why in (*lasting_obstacles(facts), *(mixed if server.binlog_format == "MIXED" else ())):
+            for why in (*lasting_obstacles(facts), *_likely_obstacles(server)):
                 found.setdefault(why, []).append(server.key)
     return [f"Rewinds of {name_list(keys)} will be refused: {why}" for why, keys in found.items()]
+
+
+def _likely_obstacles(server: Instance) -> Iterator[str]:
+    if server.binlog_format == "MIXED":
+        yield "binlog_format is MIXED, which logs most writes as statements"
+    if server.event_scheduler and server.scheduled_events:
+        yield "it has scheduled events, and needs event_scheduler = OFF in its option file"

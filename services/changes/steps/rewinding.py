@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.fencing import kill_client_sessions
 from services.model.gtid_text import parse_gtids
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
@@ -43,7 +44,8 @@ _CONNECT_SECONDS = 5.0
 _WORK_SECONDS = 60.0
 _ROLLBACK_SECONDS = 10.0
 """How long to wait for the transactions that InnoDB rolls back in the background after a crash."""
-_POLL_SECONDS = 0.1
+_POLL_SECONDS = 0.15
+"""InnoDB renews its list of transactions only after 0.1 s without a reader."""
 _PACKET_BYTES = 2**19
 _GUARD_BYTES = 1024
 """An upper bound on what a session adds to each statement."""
@@ -120,28 +122,48 @@ def _gtids_of(step: Step, session: FencedSession) -> tuple[TransactionSet, Trans
 async def undo_transactions(step: Step, env: Environment) -> None:
     session, number = await env.sessions.on(step.instance), str(step.number)
     dialect, (original, _) = session.dialect, _gtids_of(step, session)
-    if await _logged_on(session) != original:
-        return  # an earlier attempt has committed, which the next step verifies
-    undo = await prepare_undo(step, env.login, mariadb=dialect.mariadb)
     try:
-        if dialect.blocks_privileged_writes:
-            await session.act(dialect.allow_privileged_writes, step=number)
-        # A BINLOG statement must end its packet, because it hides that further results follow.
-        await session.act(undo.declaration, step=number)
-        # On MySQL, the declaration leaves the session waiting for a GTID from the log.
-        await session.act(*([] if dialect.mariadb else ["SET gtid_next = 'AUTOMATIC'"]), "BEGIN", step=number)
-        deadline = time.monotonic() + _WORK_SECONDS
-        for statement in undo.statements:
-            if time.monotonic() > deadline:
-                raise StepFailedError(step, f"the undo takes longer than {_WORK_SECONDS:g} s")
-            await session.act(statement, step=number, timeout=_WORK_SECONDS)
-        await session.act("COMMIT", step=number, timeout=_WORK_SECONDS)
-        if (gained := await _logged_on(session) - original).count == 1:
-            await env.decide(step, gained.single_line())  # a copy after a failure may delete it
+        if await _logged_on(session) == original:  # or else an earlier attempt has committed
+            undo = await prepare_undo(step, env.login, mariadb=dialect.mariadb)
+            await _admit_only_this_session(session, number)
+            await _apply(undo, session, step)
+            if (gained := await _logged_on(session) - original).count == 1:
+                await env.decide(step, gained.single_line())  # a copy after a failure may delete it
     finally:
         await env.sessions.close()  # this rolls back a failed undo, and ends the session's replay mode
         with suppress(MySQLError):
-            await (await env.sessions.on(step.instance)).set_read_only(step=number)
+            session = await env.sessions.on(step.instance)
+            await session.set_read_only(step=number)
+            await _set_default_access(session, "READ WRITE", number)
+
+
+async def _admit_only_this_session(session: FencedSession, number: str) -> None:
+    """Allow privileged writes, but not those of a job such as a heartbeat that keeps trying this server."""
+    await _set_default_access(session, "READ ONLY", number)
+    await kill_client_sessions(session, step=number)
+    if session.dialect.blocks_privileged_writes:
+        await session.act(session.dialect.allow_privileged_writes, step=number)
+
+
+async def _set_default_access(session: FencedSession, mode: str, number: str) -> None:
+    """This applies to later connections, privileged ones too, but not to ours. MariaDB would need SUPER."""
+    if not session.dialect.mariadb:
+        await session.act(f"SET GLOBAL TRANSACTION {mode}", step=number)
+
+
+async def _apply(undo: Undo, session: FencedSession, step: Step) -> None:
+    number = str(step.number)
+    # A BINLOG statement must end its packet, because it hides that further results follow.
+    await session.act(undo.declaration, step=number)
+    # On MySQL, the declaration leaves the session waiting for a GTID from the log.
+    automatic = [] if session.dialect.mariadb else ["SET gtid_next = 'AUTOMATIC'"]
+    await session.act(*automatic, "BEGIN", step=number)
+    deadline = time.monotonic() + _WORK_SECONDS
+    for statement in undo.statements:
+        if time.monotonic() > deadline:
+            raise StepFailedError(step, f"the undo takes longer than {_WORK_SECONDS:g} s")
+        await session.act(statement, step=number, timeout=_WORK_SECONDS)
+    await session.act("COMMIT", step=number, timeout=_WORK_SECONDS)
 
 
 @implements(StepKind.VERIFY_UNDO)
@@ -167,6 +189,7 @@ async def reset_position(step: Step, env: Environment) -> None:
     dialect, (_, kept) = session.dialect, _gtids_of(step, session)
     if (verified := env.state.decided.get(step.number - 1)) is None:
         raise StepFailedError(step, "the undo has not been verified")
+    await kill_client_sessions(session, step=number)  # a long SELECT would keep the lock waiting
     await session.act("FLUSH TABLES WITH READ LOCK", step=number, timeout=env.timing.stop)
     try:  # under the lock, no write can vanish with the binary logs
         logged = await _logged_on(session)
@@ -181,6 +204,7 @@ async def reset_position(step: Step, env: Environment) -> None:
             await session.read("UNLOCK TABLES")
     if isinstance(kept, MariadbGtidSet):
         await session.act(f"SET GLOBAL gtid_slave_pos = {quoted_text(ordered_gtids(kept)[-1])}", step=number)
+    await _set_default_access(session, "READ WRITE", number)  # the undo may have failed to do so
     if (logged := await _logged_on(session)) != kept:
         raise StepFailedError(
             step, f"it has {logged.single_line()} after the reset, instead of {kept.single_line()}"

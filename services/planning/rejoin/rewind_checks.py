@@ -52,6 +52,10 @@ class Table:
     kind: str  # TABLE_TYPE
     columns: tuple[str, ...]
     has_key: bool
+    timestamps: tuple[str, ...] = ()
+    """The columns of type TIMESTAMP."""
+    expressions: tuple[str, ...] = ()
+    """Those of its generated columns and functional indexes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,6 +180,17 @@ def _table_problems(name: TableName, table: Table | None) -> Iterator[str]:
         yield f"{name} is {'a sequence' if table.kind == 'SEQUENCE' else table.kind.lower()}"
     elif not table.has_key:
         yield f"{name} has no primary key"
+    elif "FTS_DOC_ID" in table.columns:
+        yield f"{name} has the column FTS_DOC_ID, whose values InnoDB does not accept twice"
+    elif _depends_on_time_zone(table):
+        yield f"{name} has a generated column or a functional index that depends on the time zone"
+
+
+def _depends_on_time_zone(table: Table) -> bool:
+    """The undo would compute other index entries than the client did, and no event shows those."""
+    text = " ".join(table.expressions).lower()
+    words = ("from_unixtime", "unix_timestamp", *(column.lower() for column in table.timestamps))
+    return any(re.search(rf"(?<!\w){re.escape(word)}(?!\w)", text) for word in words)
 
 
 def _cascade_problems(name: TableName, rows: Sequence[RowChange], facts: ServerFacts) -> Iterator[str]:

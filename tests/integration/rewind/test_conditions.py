@@ -1,10 +1,19 @@
 """What a rewind restores exactly, what it refuses without a change, and what its verification catches."""
 
+import time
+from contextlib import ExitStack
+
+import pymysql
 import pytest
+from pymysql.constants import COMMAND
 
 from services.changes.steps import rewinding
 from services.planning.rejoin import rewind_checks
+from services.sandbox.accounts import Account
+from services.sandbox.binaries import find_mysqld
 from tests.integration.rewind.lone_server import lone_server
+from tests.support.mysql.servers import connect
+from tests.support.waiting import wait_until
 
 TABLE = "CREATE TABLE t (id INT PRIMARY KEY, v INT)", "INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)"
 CHANGE = "UPDATE t SET v = v + 1"
@@ -93,7 +102,7 @@ def test_compressed_transactions_and_invisible_columns_are_restored(lone):
     with lone.setting("binlog_transaction_compression", "ON"):
         lone.run("UPDATE t SET hidden = 6", "DELETE FROM t WHERE id = 1")
         assert not lone.rewind()
-    lone.assert_restored()
+        lone.assert_restored()
 
 
 DIGITS = " UNION ALL ".join(f"SELECT {digit} AS n" for digit in range(11))
@@ -126,6 +135,16 @@ REFUSED = {
     "unusual name": ((*TABLE, "RENAME TABLE t TO `t-1`"), ("DELETE FROM `t-1`",), "special characters"),
     "no key": ((*TABLE, "ALTER TABLE t DROP PRIMARY KEY"), (CHANGE,), "no primary key"),
     "system table": (TABLE, ("INSERT INTO mysql.time_zone_leap_second VALUES (UNIX_TIMESTAMP(), 1)",), ""),
+    "time zone": (
+        (*TABLE, "ALTER TABLE t ADD at TIMESTAMP NULL, ADD day DATE AS (DATE(at)) VIRTUAL"),
+        (CHANGE,),
+        "depends on the time zone",
+    ),
+    "document ids": (
+        (*TABLE, "ALTER TABLE t ADD FTS_DOC_ID BIGINT UNSIGNED NOT NULL DEFAULT 1"),
+        (CHANGE,),
+        "FTS_DOC_ID",
+    ),
     "too many rows": (TABLE, (MANY,), "more than 10000 rows"),
 }
 
@@ -177,6 +196,7 @@ def test_open_and_prepared_transactions_are_refused(lone, monkeypatch):
         lone.run("UPDATE t SET v = 0 WHERE id = 1")
         link.query("BEGIN")
         link.query("UPDATE work.t SET v = 0 WHERE id = 2")
+        time.sleep(0.2)  # InnoDB renews its list of transactions only after 0.1 s without a reader
         assert "open transaction" in lone.refusal()
     lone.begin(*TABLE, "XA START 'y'", "DELETE FROM t WHERE id = 3", "XA END 'y'", "XA PREPARE 'y'")
     try:
@@ -184,6 +204,44 @@ def test_open_and_prepared_transactions_are_refused(lone, monkeypatch):
         assert "prepared XA" in lone.refusal()
     finally:
         lone.server.execute("SET GLOBAL read_only = 0", "XA ROLLBACK 'y'")
+
+
+def test_a_functional_index_is_refused_only_if_it_depends_on_the_time_zone(lone):
+    only_on(lone, mariadb=False, since=(8, 0))
+    lone.begin(*TABLE, "ALTER TABLE t ADD at TIMESTAMP NULL, ADD KEY ((v + 1))")
+    lone.run(CHANGE)
+    assert not lone.rewind()
+    lone.begin(*TABLE, "ALTER TABLE t ADD at TIMESTAMP NULL, ADD KEY ((DATE(at)))")
+    lone.run(CHANGE)
+    assert "depends on the time zone" in lone.refusal()
+
+
+def test_a_privileged_job_cannot_write_during_the_undo_and_a_long_query_delays_nothing(lone, monkeypatch):
+    async def apply_after_a_heartbeat(*arguments):
+        with pytest.raises(pymysql.OperationalError):
+            earlier.query("UPDATE work.t SET v = 0")
+        if not lone.is_mariadb:
+            with connect(lone.server, job) as later, pytest.raises(pymysql.Error, match="READ ONLY"):
+                later.query("UPDATE work.t SET v = 0")
+        await apply(*arguments)
+
+    def query_before_the_reset(number):
+        if number == 3:
+            reader = cleanup.enter_context(connect(lone.server, job))
+            reader._execute_command(COMMAND.COM_QUERY, "SELECT SLEEP(20) FROM work.t")
+            wait_until(lambda: "User sleep" in str(lone.server.query("SHOW PROCESSLIST")), 10)
+
+    job, apply = Account("job", "job"), rewinding._apply
+    monkeypatch.setattr(rewinding, "_apply", apply_after_a_heartbeat)
+    lone.begin(*TABLE, "CREATE USER job IDENTIFIED BY 'job'", "GRANT ALL ON *.* TO job")
+    lone.run(CHANGE)
+    with ExitStack() as cleanup:
+        earlier = cleanup.enter_context(connect(lone.server, job))
+        assert not lone.rewind(before_step=query_before_the_reset)
+    lone.assert_restored()
+    lone.server.execute("SET GLOBAL read_only = 0")
+    with connect(lone.server, job) as later:
+        later.query("UPDATE work.t SET v = 0")
 
 
 def test_partial_json_and_tagged_gtids_are_refused(lone):
@@ -238,10 +296,9 @@ def test_a_log_filter_a_missing_grant_and_a_second_domain_are_refused(any_binary
 
 
 @pytest.mark.long
-def test_an_encrypted_log_is_refused(mariadbd, tmp_path):
-    (keys := tmp_path / "keys").write_text(f"1;{'0' * 64}\n")
-    options = {"plugin-load-add": "file_key_management", "file-key-management-filename": str(keys)}
-    with lone_server(mariadbd, **options, **{"encrypt-binlog": "ON"}) as lone:
+def test_an_encrypted_log_is_refused(tmp_path):
+    options = {"early-plugin-load": "keyring_file.so", "keyring-file-data": str(tmp_path / "keys")}
+    with lone_server(find_mysqld("8.0"), **options, **{"binlog-encryption": "ON"}) as lone:
         lone.begin(*TABLE)
         lone.run(CHANGE)
         assert "encrypt" in lone.refusal()
