@@ -206,7 +206,7 @@ def _sort_key(
         instance.physical_environment != failed.physical_environment,
         _is_needlessly(Effect.WEAKER, failed, instance, others),
         _is_needlessly(Effect.DIFFERENT, failed, instance, others),
-        instance.replication_lag_seconds or 0
+        max(1, instance.replication_lag_seconds or 0)  # a busy replica alternates between 0 and 1
         if policy.is_takeover
         else candidate.unapplied_transactions.count,
         Version.parse(instance.version).numbers,

@@ -73,3 +73,9 @@ def test_a_graceful_takeover_to_an_unrouted_replica_needs_force():
     refused = plan_takeover(MASTER, servers, TakeoverPolicy(), key("a"))
     assert isinstance(refused, Refusal) and "--force" in refused.reason
     assert "HAProxy" in plan_takeover(MASTER, servers, TakeoverPolicy(accepts_loss=True), key("a")).warning
+
+
+@pytest.mark.parametrize(("lag", "successor"), [(1, "a"), (2, "b")])
+def test_a_second_of_lag_does_not_change_the_successor_that_a_dry_run_named(lag, successor):
+    servers = (MASTER, replace(healthy_replica("a"), replication_lag_seconds=lag), healthy_replica("b"))
+    assert plan_takeover(MASTER, servers, TakeoverPolicy(may_choose=True)).successor == key(successor)
