@@ -29,8 +29,8 @@ from tests.support.paths import ROOT
 ROWS = re.findall(
     r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/operate/runbook.md").read_text(), re.MULTILINE
 )
-TESTED = {"ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID"}
-"""tests/integration/integrations/test_one_verdict.py runs the commands of these."""
+TESTED = {"ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID", "RetiredReplica"}
+"""integrations/test_one_verdict.py and routine/test_retire.py run the commands of these."""
 UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
 
 

@@ -25,7 +25,7 @@ __all__ = ["Commands"]
 _COMMAND = re.compile(r"`orchestray -c ([^`]+)`")
 _CHOOSE_A_MASTER = {"set-writeable", "force-master-failover", "force-master-takeover", "recover"}
 _NOT_RUN = {
-    "operations", "locate-gtid-errant", "gtid-errant-inject-empty", "gtid-errant-reset-master",
+    "operations", "locate-gtid-errant", "gtid-errant-inject-empty", "gtid-errant-reset-master", "rewind",
 }  # fmt: skip
 """These commands are read-only, or are alternatives to a rebuild that the same message names."""
 _PAUSES = {

@@ -62,8 +62,7 @@ CHANGING_COMMANDS = {
 REFUSED_COMMANDS = {
     "match": "-i {leaf} -d {master}", "match-up": "-i {leaf}", "match-up-replicas": "-i {leaf}",
     "make-co-master": "-i {leaf}", "rejoin": "-i {leaf}", "rebuild": "-i {master} --confirm",
-    "enable-gtid": "-i {master}", "promote-standby": "-i {leaf}", "retire": "-i {master}",
-    "rewind": "-i {leaf} --confirm",
+    "enable-gtid": "-i {master}", "promote-standby": "-i {leaf}", "rewind": "-i {leaf} --confirm",
     "reattach-replica": "-i {leaf}", "reattach-replica-master-host": "-i {leaf}", "skip-query": "-i {leaf}",
     "gtid-errant-reset-master": "-i {leaf}", "gtid-errant-inject-empty": "-i {leaf}",
     "purge-binary-logs": "-i {leaf} -n none.000001",

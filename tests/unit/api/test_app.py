@@ -150,7 +150,8 @@ async def test_errors_of_the_node_are_enveloped(
     node.fails_with = error
     reply = await http.get("/api/refresh/orders-1/3306")
     assert reply.status_code == 500
-    assert reply.json() == {"Code": "ERROR", "Message": str(error), "Details": None}
+    code = {"ErrorCode": "unconfirmed"} if isinstance(error, RequestUnconfirmedError) else {}
+    assert reply.json() == {"Code": "ERROR", "Message": str(error), "Details": None, **code}
 
 
 async def test_url_prefix_applies_to_api_routes_and_redirects(tmp_path: Path) -> None:

@@ -395,7 +395,7 @@ async def test_no_route_changes_anything_for_a_reader(make_app: Any) -> None:
                 assert reply.json()["Message"] == "Unauthorized", path
                 refused += 1
     assert refused > 100
-    assert {name for name, *_ in app.node.calls} <= {"locate-errant"}
+    assert {name for name, *_ in app.node.calls} <= {"locate-errant", "poll"}  # both only read
     assert await app.node.store.audit.page() == ()
 
 
