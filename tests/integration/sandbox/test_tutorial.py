@@ -154,6 +154,8 @@ def test_the_tutorial_works_as_written(make_node: MakeNode, tmp_path: Path) -> N
     tutorial.check_output(topology)
     assert topology.split()[0] == promoted
     assert f"+ {old} " in topology
+    (transcript,) = re.findall(r"(?ms)^```log\n(.*?)^```$", (ROOT / "README.md").read_text(encoding="utf-8"))
+    assert missing_lines(transcript, node.log_text) == [], "the README quotes the same failover"
 
     # 6. Switch back. The plan names the promoted replica as the master, and changes nothing.
     plan = terminal.run(tutorial.take("sh"))
