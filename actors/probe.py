@@ -30,7 +30,7 @@ from services.host.timers import share_timers
 from services.host.tls_files import install_copies
 from services.model.instance import Observation
 from services.model.keys import InstanceKey
-from services.model.poll_reports import ChangeLevel
+from services.model.poll_reports import ChangeLevel, QuietPoll
 from services.model.request_errors import NodeError
 from services.monitoring.transport.report_exchange import REPORTS_MAX, ReportSender, encode_reports
 from services.mysql.connection import Login
@@ -152,7 +152,13 @@ class Probe:
         for key, phase in zip(assignment.keys, self._phases(assignment), strict=True):
             if key not in self._watchers:
                 self._watchers[key] = Watcher(
-                    key, assignment.login, assignment.policy, self._report, self._lane, pacer=self._pacer
+                    key,
+                    assignment.login,
+                    assignment.policy,
+                    self._report,
+                    self._lane,
+                    pacer=self._pacer,
+                    report_quiet=self._report_quiet,
                 )
                 if key in assignment.handed_over:
                     self._watchers[key].take_over(assignment.handed_over[key])
@@ -204,10 +210,19 @@ class Probe:
             self._reports.add(observation, time.monotonic(), is_urgent=True)
             self._urgent_due.set()
             return
-        news = self._reports.add(observation, time.monotonic())
+        self._queue(observation, is_awaited=observation.is_awaited)
+
+    def _report_quiet(self, poll: QuietPoll) -> None:
+        if self._figures is not None:
+            self._figures.polled(poll.as_observation())
+        self._queue(poll, is_awaited=False)
+
+    def _queue(self, poll: Observation | QuietPoll, *, is_awaited: bool) -> None:
+        has_many = len(self._watchers) >= _MANY_SERVERS
+        news = self._reports.add(poll, time.monotonic())
         # There is no reason to wait once the whole polling group has reported.
         is_complete = self._reports.queue_length >= (REPORTS_MAX if has_many else self._group_size)
-        if news is ChangeLevel.STATE or observation.is_awaited or is_complete:
+        if news is ChangeLevel.STATE or is_awaited or is_complete:
             self._due.set()
         elif self._batch_timer is None:
             seconds = _MANY_SERVERS_BATCH_SECONDS if has_many else _BATCH_SECONDS

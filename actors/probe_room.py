@@ -10,6 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass
+from operator import attrgetter
 from zlib import crc32
 
 from services.model.keys import InstanceKey
@@ -42,7 +43,7 @@ class ProbeCapacity:
 
         The result is stable: nearly all servers keep their shared probe when others are added or removed.
         """
-        ordered = sorted(keys)
+        ordered = sorted(keys, key=attrgetter("hostname", "port"))  # faster than comparing the keys
         if len(ordered) <= self.own * hosts:
             return {f"probe:{key}": (key,) for key in ordered}
         number = self.shared * hosts

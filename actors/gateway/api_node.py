@@ -108,7 +108,7 @@ class ApiNode:
             changed = tuple(instances.values())
         else:
             self.past.forget(update.gone)
-            changed = (*update.new, *(instances[key] for key, _ in update.changed))
+            changed = tuple(map(instances.__getitem__, update.keys))
         self.past.note(changed, time.time(), utc_now())
 
     def lead(self, lead: Lead) -> None:

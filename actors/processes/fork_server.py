@@ -20,7 +20,7 @@ import select
 import signal
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -31,10 +31,13 @@ _PRELOADED = (
     "actors.gateway.actor",
     "actors.leader.actor",
     "actors.topology.actor",
-    "api.app",
     "api.cli.cluster",
-    "uvicorn",
 )
+_ROUTES = sorted(
+    path.stem for path in (Path(__file__).resolve().parents[2] / "api" / "routes").glob("[a-z]*.py")
+)
+_LOADED_LATER = ("uvicorn", "pydantic", "fastapi", *(f"api.routes.{name}" for name in _ROUTES), "api.app")
+"""The API is imported between requests, in short steps, so that the Leader need not wait for it."""
 _REQUEST_SECONDS = 5.0
 _OWNER_CHECK_SECONDS = 1.0
 _OWN_PACKAGES = frozenset(("actors", "api", "services"))
@@ -71,22 +74,26 @@ def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None
     pidfd = open_pidfd(owner)
     owner_fds, pause = ([], _OWNER_CHECK_SECONDS) if pidfd is None else ([pidfd], None)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # exited workers leave no zombies
+    gc.disable()  # imports make almost no garbage, and searching for it takes a tenth of their time
     for name in _PRELOADED:
         if select.select(owner_fds, [], [], 0)[0]:  # on a busy host, the imports take many seconds
             return None
         importlib.import_module(name)
-    mtimes = _source_mtimes()
-    gc.collect()
-    gc.freeze()  # the collector writes to every object, which would unshare the memory pages
+    later, mtimes = list(_LOADED_LATER), dict[str, int]()
     while True:
-        ready, _, _ = select.select([listener.fileno(), *owner_fds], [], [], pause)
+        gc.freeze()  # the collector writes to every object, which would unshare the memory pages
+        mtimes |= _mtimes(_source_files() - mtimes.keys())
+        ready, _, _ = select.select([listener.fileno(), *owner_fds], [], [], 0 if later else pause)
         if not ready and Path(f"/proc/{owner}").exists():
+            if later:
+                importlib.import_module(later.pop(0))
             continue
-        if ready != [listener.fileno()] or _source_mtimes() != mtimes:
+        if ready != [listener.fileno()] or _mtimes(mtimes) != mtimes:
             return None  # a waiting launcher starts a new server
         with contextlib.suppress(OSError, ValueError), _accept(listener) as (connection, files):
             request = _read_request(connection, files)
             if os.fork() == 0:
+                gc.enable()
                 listener.close()
                 for file in owner_fds:
                     os.close(file)
@@ -121,14 +128,17 @@ def _read_request(connection: socket.socket, files: list[int]) -> _ForkRequest:
     return _ForkRequest(**request, files=files, connection=connection if is_awaited else None)
 
 
-def _source_mtimes() -> dict[str, int]:
-    """Return the modification time of each loaded orchestray source file."""
+def _source_files() -> set[str]:
+    """Return the loaded orchestray source files."""
+    own = (module for name, module in list(sys.modules.items()) if name.partition(".")[0] in _OWN_PACKAGES)
+    return {file for module in own if (file := getattr(module, "__file__", None))}
+
+
+def _mtimes(files: Iterable[str]) -> dict[str, int]:
     mtimes = {}
-    for name, module in list(sys.modules.items()):
-        file = getattr(module, "__file__", None)
-        if file and name.partition(".")[0] in _OWN_PACKAGES:
-            with contextlib.suppress(OSError):
-                mtimes[file] = Path(file).stat().st_mtime_ns
+    for file in files:
+        with contextlib.suppress(OSError):
+            mtimes[file] = Path(file).stat().st_mtime_ns
     return mtimes
 
 

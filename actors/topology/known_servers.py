@@ -154,7 +154,7 @@ class KnownServers:
         if changes.discovered:
             for key in sorted(changes.discovered):
                 self._event("discovered", f"found {key}", key, "")
-            self._spawn(self.polling.arrange())
+            self._spawn(self.polling.arrange_soon())
             await self.store_sync.identify(self.now())
         if changes.has_significant_changes:  # other changes can wait for the push after the next analysis
             self._show()
@@ -241,7 +241,7 @@ class KnownServers:
             with contextlib.suppress(StoreError):
                 await self.store_sync.forget(changes.dropped)
         if changes.renamed or changes.dropped:
-            self._spawn(self.polling.arrange())
+            self._spawn(self.polling.arrange_soon())
 
     # periodic tasks
 
@@ -335,7 +335,7 @@ class KnownServers:
             raise _check_failed_error(observation)
         if inventory.add(key, time.monotonic(), explicit=True):
             self._event("discovered", f"found {key}", key, "")
-            self._spawn(self.polling.arrange())
+            self._spawn(self.polling.arrange_soon())
         changes = await self._merge_requested_check(observation)
         key = inventory.names.resolve(key)
         if key in changes.dropped:

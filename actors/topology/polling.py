@@ -31,6 +31,8 @@ from services.policies.polling import login, watch_policy
 __all__ = ["Polling"]
 
 _COLLECT_SECONDS = 0.25
+_COLLECT_SECONDS_PER_SERVER = 1e-4
+"""About thirty times what `Polling.arrange` takes for each server."""
 _PROBE_SILENCE_SECONDS = 2.0  # in addition to the poll interval
 
 
@@ -48,7 +50,7 @@ class Polling:
         self._settings = settings
         self._event = event
         self._missed: frozenset[InstanceKey] = frozenset()
-        self._stopping = False
+        self._stopping = self._is_collecting = False
         self._deferred: set[InstanceKey] = set()
         self._has_deferred = asyncio.Event()
         self._host_capacity = host_probe_capacity()
@@ -63,14 +65,14 @@ class Polling:
         return ProbeCapacity(own=most, shared=most) if most else self._host_capacity
 
     def _assignment(self, keys: tuple[InstanceKey, ...], is_fallback: bool) -> Assignment:
-        deposed = self._store_sync.clusters.deposed_to_recheck(utc_now()) & frozenset(keys)
+        deposed = self._store_sync.clusters.deposed_to_recheck(utc_now())
         account = login(self._settings())
         known = filter(None, map(self._inventory.instances.get, keys if is_fallback else ()))
         return Assignment(
             account,
             self._policy(),
             keys,
-            deposed,
+            deposed.intersection(keys) if deposed else deposed,
             files=read_copies(account.tls.paths if account.tls else ()),
             handed_over={server.key: LastAddress.of(server) for server in known},
         )
@@ -86,6 +88,17 @@ class Polling:
     async def arrange(self) -> None:
         if not self._stopping:
             await self.probes.arrange(self._inventory.watched, self._capacity())
+
+    async def arrange_soon(self) -> None:
+        """Like `arrange`, which visits all servers, but a large fleet collects its discoveries first."""
+        if self._is_collecting:
+            return
+        self._is_collecting = True
+        try:
+            await asyncio.sleep(len(self._inventory.instances) * _COLLECT_SECONDS_PER_SERVER)
+        finally:
+            self._is_collecting = False
+        await self.arrange()
 
     async def watch_probes(self) -> None:
         """Check silent probes. A healthy probe reports at every interval unless its servers are long dead."""

@@ -25,6 +25,7 @@ _SENT_STATES_MAX = 8
 class State:
     topology: Topology
     changed_instances: ChangeLog[InstanceKey]
+    restated_instances: ChangeLog[InstanceKey]
     findings: LiveAnalysis
     not_acted_upon: Mapping[InstanceKey, str]
     configuration: LoadedConfiguration
@@ -36,11 +37,12 @@ class State:
 
 @dataclass(frozen=True, slots=True)
 class _SentState:
-    """The state sent in a push. ``instances`` and ``clusters`` are the change log positions at that time."""
+    """The state sent in a push. The numbers are the change log positions at that time."""
 
     topology: Topology
     configuration: LoadedConfiguration
     instances: int
+    restated: int
     clusters: int
     readers: ReadVerdicts
 
@@ -60,13 +62,23 @@ class PushBuilder:
     def next(self, events: tuple[EventRecord, ...] = (), measured: Samples | None = None) -> Push:
         """Build the next push, as changes since the last confirmed push if possible."""
         state, number, base = self._state(), next(self._numbers), self._sent.get(self._confirmed)
-        instances, clusters = state.changed_instances, state.findings.clusters
+        instances, restated, clusters = (
+            state.changed_instances,
+            state.restated_instances,
+            state.findings.clusters,
+        )
         self._sent[number] = _SentState(
-            state.topology, state.configuration, instances.number, clusters.number, state.readers
+            state.topology,
+            state.configuration,
+            instances.number,
+            restated.number,
+            clusters.number,
+            state.readers,
         )
         while len(self._sent) > _SENT_STATES_MAX:
             del self._sent[next(iter(self._sent))]
         keys = instances.since(base.instances) if base is not None else None
+        others = restated.since(base.restated) if base is not None else None
         names = clusters.since(base.clusters) if base is not None else None
         complete = Push(
             run=self._run,
@@ -82,13 +94,13 @@ class PushBuilder:
             events=events,
             measured=measured,
         )
-        if base is None or keys is None or names is None:
+        if base is None or keys is None or others is None or names is None:
             return complete
         return replace(
             complete,
             base=self._confirmed,
             readers=None if base.readers is state.readers else state.readers,
-            topology=difference(base.topology, state.topology, keys),
+            topology=difference(base.topology, state.topology, keys, set(others)),
             findings={name: state.findings.of(name) for name in names},
             configuration=None if base.configuration is state.configuration else state.configuration,
         )

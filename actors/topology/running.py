@@ -279,6 +279,7 @@ class RunningTopology:
         return State(
             topology=inventory.topology(now),
             changed_instances=inventory.changed_instances,
+            restated_instances=inventory.restated_instances,
             findings=inventory.last_findings,
             not_acted_upon=self.findings.not_acted_upon,
             configuration=self._configuration.loaded,

@@ -11,7 +11,7 @@ from api.wire.instances import INSTANCE_JSON
 from services.model.instance import Instance
 from services.model.instance_fields import comparison_without
 from services.model.keys import InstanceKey
-from services.model.poll_reports import MOVING_FIELDS
+from services.model.progress import MOVING_FIELDS
 from services.model.topology.tree import Topology
 
 __all__ = ["InstanceJsonCache"]

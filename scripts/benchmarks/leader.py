@@ -30,6 +30,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from services.host.clock import boottime
 from services.sandbox.binaries import find_mysqld
 from tests.support.backends.clusters import SIZE
@@ -157,6 +158,11 @@ def measure(play: Round, *, with_database: bool, rounds: int) -> dict[str, objec
     }
 
 
+def _single_node_figures(victim: str, rounds: int) -> Figures:
+    with rounds_of_single_node(victim) as play:
+        return {"without a leader, s": [play(False) for _ in range(rounds)]}
+
+
 def routine_gaps(rounds: int) -> dict[str, object]:
     """Return the median and the maximum of each operation's longest time without a leader."""
     longest: dict[str, list[float]] = {}
@@ -203,9 +209,13 @@ def main() -> int:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("setup", choices=sorted((*SETUPS, *SHARED, *SINGLE_NODE, "raft")))
-    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seats", action="store_true", help="run only the election, not whole nodes")
-    options = parser.parse_args()
+    options = parse_arguments(parser, rounds=5)
+    if options.against:
+        if options.setup not in SINGLE_NODE:
+            parser.error(f"--against is for the setups {' and '.join(SINGLE_NODE)}")
+        run_or_compare(options, lambda: _single_node_figures(options.setup, options.rounds))
+        return 0
     if options.setup == "raft":
         print(json.dumps({"setup": "raft", **routine_gaps(options.rounds)}), flush=True)
         return 0

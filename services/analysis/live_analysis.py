@@ -16,19 +16,15 @@ from services.analysis.report import ReplicationAnalysis, analyze_instances, sor
 from services.model.instance import Instance
 from services.model.instance_fields import comparison_without
 from services.model.keys import InstanceKey
-from services.model.poll_reports import MOVING_FIELDS
+from services.model.progress import ROUTINE_FIELDS
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.live_topology import LiveTopology
 from services.model.topology.tree import Topology
 
 __all__ = ["LiveAnalysis"]
 
-_VOLATILE_FIELDS = MOVING_FIELDS | {
-    "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
-    "binlog_coordinates_stale_seconds", "is_up_to_date", "is_recently_checked", "problems", "received_at",
-}  # fmt: skip
-"""Fields that change constantly. They cause a new finding only by crossing one of the `_thresholds`."""
-_has_same_state = comparison_without(_VOLATILE_FIELDS)
+_has_same_state = comparison_without(ROUTINE_FIELDS)
+"""The routine fields cause a new finding only by crossing one of the `_thresholds`."""
 _Evidence = Mapping[InstanceKey, object]
 
 
@@ -46,7 +42,7 @@ def _clusters_of(topology: Topology, keys: Iterable[InstanceKey]) -> set[str]:
 def _poll_order(findings: Iterable[ReplicationAnalysis], topology: Topology) -> tuple[bool, ...]:
     """Return whether each replica that serves as evidence was polled after its source last responded.
 
-    If only volatile fields have changed, nothing else can alter a finding (`services.analysis.evidence`).
+    If only routine fields have changed, nothing else can alter a finding (`services.analysis.evidence`).
     """
     return tuple(
         replica.checked_at >= topology.instances[finding.analyzed_instance_key].seen_at
@@ -58,7 +54,8 @@ def _poll_order(findings: Iterable[ReplicationAnalysis], topology: Topology) -> 
 
 def _own_gtids(state: str, server_id: int) -> list[str]:
     """Return the entries of a MariaDB GTID state that the server wrote. A new one on a replica is errant."""
-    return [entry for entry in state.split(",") if f"-{server_id}-" in entry]
+    own = f"-{server_id}-"
+    return [entry for entry in state.split(",") if own in entry] if own in state else []
 
 
 class LiveAnalysis:
@@ -80,7 +77,7 @@ class LiveAnalysis:
         self._polled: dict[str, tuple[bool, ...]] = {}
         """The result of `_poll_order` for each cluster that has findings."""
         self._topology = Topology({}, (), 0.0)
-        self._instances = self._clusters = -1  # change log positions up to which the analysis is current
+        self._instances = self._restated = self._clusters = -1  # positions in the topology's change logs
         self._evidence: _Evidence = {}
         self._dirty: set[InstanceKey] = set()
         self._all: tuple[int, tuple[ReplicationAnalysis, ...]] = (-1, ())
@@ -187,25 +184,31 @@ class LiveAnalysis:
             self.clusters.note(names)
 
     def _affected_clusters(self, topology: Topology) -> tuple[set[str], set[str]]:
-        """Return the clusters whose state has changed, and those in which only volatile fields have."""
+        """Return the clusters whose state has changed, and those in which only routine fields have."""
         clusters = self._live.clusters.since(self._clusters)
         instances = self._live.instances.since(self._instances)
+        restated = self._live.restated.since(self._restated)
         self._clusters, self._instances = self._live.clusters.number, self._live.instances.number
-        if clusters is None or instances is None:
+        self._restated = self._live.restated.number
+        if clusters is None or instances is None or restated is None:
             return {*self._findings, *(cluster.name for cluster in topology.clusters)}, set()
-        changed: list[InstanceKey] = []
-        moved: list[InstanceKey] = []
+        before, after, thresholds = self._topology.instances, topology.instances, self._thresholds
+        changed = [
+            key
+            for key in restated
+            if key not in before or key not in after or not _has_same_state(before[key], after[key])
+        ]
+        moved: set[str] = set()
         for key in instances:
-            old, new = self._topology.instances.get(key), topology.instances.get(key)
-            is_same = old is not None and new is not None and self._has_same_findings(old, new)
-            (moved if is_same else changed).append(key)
-        return {*clusters, *_clusters_of(topology, changed)}, _clusters_of(topology, moved)
-
-    def _has_same_findings(self, old: Instance, new: Instance) -> bool:
-        return _has_same_state(old, new) and self._thresholds(old) == self._thresholds(new)
+            old, new = before.get(key), after.get(key)
+            if old is not None and new is not None:
+                moved.add(new.cluster_name)
+                if thresholds(old) != thresholds(new):
+                    changed.append(key)
+        return {*clusters, *_clusters_of(topology, changed)}, moved
 
     def _thresholds(self, instance: Instance) -> tuple[object, ...]:
-        """Return all that the volatile fields contribute to a server's findings."""
+        """Return all that the routine fields contribute to a server's findings."""
         return (
             bool(instance.seen_at),
             is_lagging(instance, self._policy),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis, analyze_instances

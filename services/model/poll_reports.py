@@ -1,55 +1,53 @@
-"""The reports that a probe sends after a poll: either the full result, or the changes since the last report.
+"""The reports that a probe sends after a poll: either the full result, or the progress since the last one.
 
-Most polls find no change, or only advancing positions. Reports are numbered, so that a delta is applied only
-to the result from which it was computed.
+Most polls find no change, or only advancing positions. Reports are numbered, so that progress is applied only
+to the state in which it was made.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import fields
 from enum import IntEnum
 from operator import attrgetter
-from typing import Any, NamedTuple
 
-from services.model.channel import Channel
-from services.model.instance import Instance, Observation
-from services.model.instance_fields import changed_fields
+from msgspec import structs
+
+from services.model.instance import Observation
+from services.model.instance_fields import with_fields
+from services.model.progress import Progress, differs_only_in_progress, progress_fields
 from services.model.value import Value
 
-__all__ = ["MOVING_FIELDS", "ChangeLevel", "Changes", "DeltaReport", "FullReport", "Report", "difference"]
+__all__ = ["ChangeLevel", "DeltaReport", "FullReport", "QuietPoll", "Report", "shows_same_state"]
 
-_MOVING_IN_CHANNELS = frozenset(
-    {
-        "read_coordinates", "exec_coordinates", "relaylog_coordinates", "retrieved_gtid_set", "gtid_io_pos",
-        "seconds_behind_master",
-    }
-)  # fmt: skip
-MOVING_FIELDS = _MOVING_IN_CHANNELS | {
-    "uptime_seconds", "self_coordinates", "executed_gtid_set", "gtid_purged", "gtid_binlog_state",
-    "gtid_slave_pos", "gtid_binlog_start", "replication_lag_seconds", "semi_sync_master_no_tx",
-}  # fmt: skip
-"""The fields that change in normal operation. A ``channels`` change limited to these fields counts too."""
-
-_NAMES = tuple(field.name for field in fields(Instance))
-_UPTIME, _CHANNELS = _NAMES.index("uptime_seconds"), _NAMES.index("channels")
-_MOVING = frozenset(map(_NAMES.index, MOVING_FIELDS))
-_CHANNEL_STATE = attrgetter(
-    *(field.name for field in fields(Channel) if field.name not in _MOVING_IN_CHANNELS)
-)
 _POLL_STATUS = attrgetter(
     "outcome", "error", "errno", "partial_success", "own_key", "detected_fields", "commit_wait"
 )
-
-Changes = tuple[tuple[int, Any], ...]
-"""Pairs of an `Instance` field index and the field's new value."""
 
 
 class ChangeLevel(IntEnum):
     NOTHING = 0
     MOVED = 1
-    """Only `MOVING_FIELDS` changed, which requires no immediate reaction."""
+    """Only the `Progress` changed, which requires no immediate reaction."""
     STATE = 2
+
+
+class QuietPoll(Value, frozen=True, gc=False):
+    """A successful poll that differs from the earlier poll ``base`` only in these values."""
+
+    base: Observation
+    progress: Progress
+    uptime_seconds: int
+    latency_seconds: float
+
+    def as_observation(self) -> Observation:
+        assert self.base.instance is not None
+        changes = progress_fields(self.base.instance, self.progress)
+        return structs.replace(
+            self.base,
+            instance=with_fields(self.base.instance, changes | {"uptime_seconds": self.uptime_seconds}),
+            age_seconds=self.latency_seconds,
+            latency_seconds=self.latency_seconds,
+            is_awaited=False,
+        )
 
 
 class FullReport(Value, frozen=True):
@@ -59,43 +57,23 @@ class FullReport(Value, frozen=True):
     observation: Observation
 
 
-class DeltaReport(NamedTuple):
-    """The changes, if any, since report number ``base``. The uptime is separate because it always changes."""
+class DeltaReport(Value, frozen=True, array_like=True, gc=False):
+    """A poll that found the state of report number ``base``. ``progress`` is None if that is the same too."""
 
     base: int
     number: int
     age_seconds: float
     latency_seconds: float
     uptime_seconds: int
-    changes: Changes
+    progress: Progress | None
 
 
 Report = FullReport | DeltaReport
 
 
-def difference(before: Observation, after: Observation) -> tuple[ChangeLevel, Changes] | None:
-    """Return the changes between two polls, ignoring times, or None if a full report is required."""
+def shows_same_state(before: Observation, after: Observation) -> bool:
+    """Return whether two polls are equal apart from their times, and the server's progress and uptime."""
     if _POLL_STATUS(before) != _POLL_STATUS(after):
-        return None
+        return False
     old, new = before.instance, after.instance
-    if old is None or new is None:
-        return (ChangeLevel.NOTHING, ()) if old is new else None
-    changed = changed_fields(old, new)
-    if new.uptime_seconds > old.uptime_seconds:
-        changed = tuple(change for change in changed if change[0] != _UPTIME)
-    if not changed:
-        return ChangeLevel.NOTHING, ()
-    is_moving = all(
-        (number in _MOVING and number != _UPTIME)
-        or (number == _CHANNELS and _only_positions_changed(old.channels, new.channels))
-        for number, _ in changed
-    )
-    return ChangeLevel.MOVED if is_moving else ChangeLevel.STATE, changed
-
-
-def _only_positions_changed(old: Sequence[Channel], new: Sequence[Channel]) -> bool:
-    return len(old) == len(new) and all(map(_same_state, old, new))
-
-
-def _same_state(old: Channel, new: Channel) -> bool:
-    return bool(_CHANNEL_STATE(old) == _CHANNEL_STATE(new))
+    return old is new or (old is not None and new is not None and differs_only_in_progress(old, new))

@@ -16,7 +16,7 @@ import msgspec
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.poll_reports import MOVING_FIELDS
+from services.model.progress import MOVING_FIELDS
 
 __all__ = ["instance_from_json", "instance_to_json", "lasting_facts"]
 

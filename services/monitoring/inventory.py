@@ -14,11 +14,10 @@ from services.analysis.live_analysis import LiveAnalysis
 from services.cluster_record.leftover_channels import ignore_leftover_channel, is_still_master, without_source
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.model.keys import NO_KEY, InstanceKey, shared_key
+from services.model.keys import InstanceKey, shared_key
 from services.model.poll_reports import DeltaReport, Report
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.merging import as_promoted, merge, merge_difference
-from services.model.topology.name_table import with_known_names
 from services.model.topology.tree import ClusterIdentity, Topology
 from services.monitoring.analysis_quota import AnalysisQuota
 from services.monitoring.cluster_record_tracker import ClusterRecordTracker
@@ -81,6 +80,11 @@ class Inventory(NamedInstances):
         return tuple(key for key in self._instances if not self.policy.ignores_host(key))
 
     @property
+    def failing(self) -> list[Instance]:
+        """Return the servers whose last check failed, wholly or in part."""
+        return [self._instances[key] for key in self._known.failing]
+
+    @property
     def unpolled_count(self) -> int:
         return len(self._known.unpolled)
 
@@ -101,6 +105,11 @@ class Inventory(NamedInstances):
     def changed_instances(self) -> ChangeLog[InstanceKey]:
         """Return the log of instances that have changed in `topology`."""
         return self._known.topology.instances
+
+    @property
+    def restated_instances(self) -> ChangeLog[InstanceKey]:
+        """Return the log of those that have changed in more than their `ROUTINE_FIELDS`."""
+        return self._known.topology.restated
 
     def analysis(self, now: float) -> tuple[ReplicationAnalysis, ...]:
         return self.findings(now).all
@@ -296,13 +305,11 @@ class Inventory(NamedInstances):
         if known is None:
             return None
         merged = merge_difference(known, report, now=now, utc=utc)
-        if merged.leftover_source != NO_KEY:
+        if merged.leftover_source.hostname:
             merged = without_source(merged)  # a running channel reports its progress
             if not is_still_master(merged, self._instances.get(merged.leftover_source)):
                 self._reports.forget([key])  # only a full report brings its source back
-        if report.changes and not self._names.is_empty:  # channels contain source names to resolve
-            merged = with_known_names(merged, self._names)
-        self._known.put(merged)
+        self._known.put_polled(known, merged)
         self.semi_sync.moved(merged)
         self._record_report(key, now)
         return merged if merged.last_check_outcome is CheckOutcome.OK else None

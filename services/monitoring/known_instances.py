@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
+from operator import attrgetter
 from types import MappingProxyType
 
 from services.analysis.live_analysis import LiveAnalysis
 from services.analysis.policy import AnalysisPolicy
-from services.model.instance import Instance
+from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import Protection
 from services.model.topology.live_topology import LiveTopology
@@ -16,6 +17,12 @@ from services.model.topology.tree import TreePolicy
 from services.monitoring.poll_changes import partial_failure
 
 __all__ = ["KnownInstances"]
+
+_NO_FAILURE = (CheckOutcome.OK, CheckOutcome.UNKNOWN)
+_SET_BY_DELTAS = attrgetter(
+    "is_refusing_connections", "is_unlisted_new", "semi_sync_unbroken", "semi_sync_lapse_end"
+)
+"""The fields that a delta report can change, apart from the `ROUTINE_FIELDS`."""
 
 
 class KnownInstances:
@@ -32,6 +39,8 @@ class KnownInstances:
         """The servers that have a registration, such as a downtime or a promotion rule."""
         self.unpolled: set[InstanceKey] = set()
         """The servers whose first poll has not finished."""
+        self.failing: set[InstanceKey] = set()
+        """The servers whose last check failed, wholly or in part."""
         self._partial_failures: Counter[str] = Counter()
 
     def has_partial_failure(self, failure: str) -> bool:
@@ -51,7 +60,19 @@ class KnownInstances:
             self.unpolled.discard(key)
         else:
             self.unpolled.add(key)
+        if instance.last_check_error or instance.last_check_outcome not in _NO_FAILURE:
+            self.failing.add(key)
+        else:
+            self.failing.discard(key)
         self._count_failures("" if before is None else partial_failure(before), partial_failure(instance))
+
+    def put_polled(self, before: Instance, instance: Instance) -> None:
+        """Store the result of `merge_difference`. That is cheap if it has changed only routine fields."""
+        if _SET_BY_DELTAS(before) != _SET_BY_DELTAS(instance) or not before.checked_at:
+            self.put(instance)
+        else:
+            self._by_key[instance.key] = instance
+            self.topology.progressed(instance.key)
 
     def remove(self, key: InstanceKey) -> None:
         before = self._by_key.pop(key, None)
@@ -59,6 +80,7 @@ class KnownInstances:
             self.topology.removed(key)
             self.registered.discard(key)
             self.unpolled.discard(key)
+            self.failing.discard(key)
             self._count_failures(partial_failure(before), "")
 
     def _count_failures(self, ended: str, begun: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from services.host.timers import call_later
@@ -25,6 +26,10 @@ class Alarm:
         self.rings = True
         _wake(self._waiter)
 
+    def interrupt(self) -> None:
+        """End the current wait without ringing."""
+        _wake(self._waiter)
+
     def reset(self) -> None:
         self.rings = False
 
@@ -33,11 +38,12 @@ class Alarm:
             return
         loop = asyncio.get_running_loop()
         self._waiter = loop.create_future()
-        timer = call_later(loop, seconds, _wake, self._waiter)
+        timer = call_later(loop, seconds, _wake, self._waiter) if seconds < math.inf else None
         try:
             await self._waiter
         finally:
-            timer.cancel()
+            if timer is not None:
+                timer.cancel()
             self._waiter = None
 
 

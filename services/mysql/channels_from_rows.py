@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import lru_cache
-from operator import itemgetter
 from typing import Any
-
-from msgspec import structs
 
 from services.model.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
@@ -22,13 +19,13 @@ from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 
 __all__ = [
+    "DISK_FULL_STATES",
     "apply_ciphersuites",
     "apply_gtid_assignment",
     "apply_replica_status",
     "channel_from_row",
     "default_channel",
     "format_filter_rules",
-    "progress_fields",
 ]
 
 _FILTERS = (
@@ -54,29 +51,13 @@ _TLS_COLUMNS = (
     "Source_TLS_Version",
     "Source_public_key_path",
 )
-_PROGRESS_COLUMNS = frozenset(
-    {
-        "Source_Log_File", "Read_Source_Log_Pos", "Relay_Source_Log_File", "Exec_Source_Log_Pos",
-        "Relay_Log_File", "Relay_Log_Pos", "Retrieved_Gtid_Set", "Gtid_IO_Pos", "Seconds_Behind_Source",
-    }
-)  # fmt: skip
-"""The columns that `_positions` reads."""
-_UNUSED_COLUMNS = frozenset(
-    {
-        "Relay_Log_Space", "Executed_Gtid_Set", "Gtid_Replica_Pos", "Executed_log_entries",
-        "Replica_SQL_Running_State", "Replica_SQL_State", "Replica_received_heartbeats", "Replica_DDL_Groups",
-        "Replica_Transactional_Groups", "Replica_Non_Transactional_Groups", "SQL_Remaining_Delay",
-        "Source_last_event_time", "Replica_last_event_time", "Source_Replica_time_diff",
-    }
-)  # fmt: skip
-"""The columns that change in normal operation, and that matter only if they report a full disk."""
 _THREAD_STATE_COLUMNS = (
     "Replica_IO_State",
     "Slave_IO_State",
     "Replica_SQL_Running_State",
     "Slave_SQL_Running_State",
 )
-_DISK_FULL_STATES = frozenset({"Waiting for disk space", "Waiting for someone to free space"})
+DISK_FULL_STATES = frozenset({"Waiting for disk space", "Waiting for someone to free space"})
 _BLANK = Instance(key=NO_KEY)
 _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
 """The values to which the replication fields are reset when a server has no channel."""
@@ -93,37 +74,9 @@ def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
     return with_fields(instance, {"channels": channels, **channel_fields(channel)})
 
 
-def progress_fields(instance: Instance, before: Sequence[Row], rows: Sequence[Row]) -> dict[str, Any] | None:
-    """Return the new positions of a sole channel that was built from ``before``; None if more has changed."""
-    if not len(before) == len(rows) == len(instance.channels) == 1:
-        return None
-    (channel,), (row,) = instance.channels, rows
-    state, names, progress = _split_columns(tuple(row))
-    if channel.master_key is not instance.master_key or state(row) != state(before[0]):
-        return None
-    if _waits_for_disk_space(row) != channel.waits_for_disk_space:
-        return None
-    fields = _positions(dict(zip(names, progress(row), strict=True)))
-    fields["channels"] = (structs.replace(channel, **fields),)
-    fields["replication_lag_seconds"] = fields["seconds_behind_master"]
-    return fields
-
-
-_Getter = Callable[[Row], tuple[Any, ...]]
-
-
-@lru_cache(maxsize=64)
-def _split_columns(columns: tuple[str, ...]) -> tuple[_Getter, tuple[str, ...], _Getter]:
-    """Return a getter for a channel's state, and the modern names and a getter of its progress columns."""
-    own_names = modern_columns(dict(zip(columns, columns, strict=True)))
-    progress = {name: own for name, own in own_names.items() if name in _PROGRESS_COLUMNS}
-    state = (own for name, own in own_names.items() if name not in _PROGRESS_COLUMNS | _UNUSED_COLUMNS)
-    return itemgetter(*state), tuple(progress), itemgetter(*progress.values())
-
-
 def _waits_for_disk_space(row: Row) -> bool:
     """Return whether a thread is blocked by a full disk. It then has no error, and counts as running."""
-    return not _DISK_FULL_STATES.isdisjoint(map(row.get, _THREAD_STATE_COLUMNS))
+    return not DISK_FULL_STATES.isdisjoint(map(row.get, _THREAD_STATE_COLUMNS))
 
 
 def _positions(row: Row) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from dataclasses import dataclass, fields
 from typing import Any
 
 import structlog
+from msgspec import structs
 
 from services.host.timeouts import wait_for
 from services.model.backoff import Backoff
@@ -22,6 +23,7 @@ from services.model.classification import RULES_BY_QUERY
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.progress import Progress
 from services.mysql.column_values import decoded_values
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
@@ -185,6 +187,9 @@ class Classifier:
         if self._has_lag:
             results[_LAG] = self._lag
         return with_fields(instance, results) if results else instance
+
+    def with_lag(self, progress: Progress) -> Progress:
+        return structs.replace(progress, replication_lag_seconds=self._lag) if self._has_lag else progress
 
     async def run(self) -> None:
         """Run the queries repeatedly until the task is cancelled."""

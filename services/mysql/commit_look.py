@@ -12,6 +12,7 @@ import time
 
 from services.model.backoff import Backoff
 from services.model.commit_wait import WAITING_STATES, CommitWait, StuckCommitDetector, WaitingSession
+from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.mysql.connection import Connection
 from services.mysql.dialect import Dialect
@@ -33,23 +34,28 @@ class CommitSampler:
         self.is_disk_full = False
         """Whether a thread of a replica has waited for disk space since its last successful poll."""
         self._watch = StuckCommitDetector()
-        self._last_position: object = None
+        self._last_position: BinlogCoordinates | None = None
         self._not_before = 0.0
         self._backoff = Backoff(*_PAUSE_SECONDS)
 
     def is_stuck_for(self, seconds: float) -> bool:
         return self.found is not None and self.found.seconds >= seconds
 
+    def is_due(self, position: BinlogCoordinates | None, now: float) -> bool:
+        """Note a poll, and return whether a sample must follow. Only a writable master has a ``position``."""
+        if position is None or position != self._last_position:
+            self._last_position, self.found = position, None
+            self._not_before = now
+            self._backoff.reset()
+            return False
+        return now >= self._not_before
+
     async def after_poll(
         self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float
     ) -> None:
         """Take a sample if one is due and the master has written nothing since the previous poll."""
         now, self.is_disk_full = time.monotonic(), False
-        if polled.self_coordinates != self._last_position or not is_writable_master(polled):
-            self._last_position, self.found = polled.self_coordinates, None
-            self._not_before = now
-            self._backoff.reset()
-        elif now >= self._not_before:
+        if self.is_due(polled.self_coordinates if is_writable_master(polled) else None, now):
             await self.take_sample(connection, dialect, timeout=timeout)
             if self.found is None:
                 self._not_before = now + self._backoff.next()

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import socket
 import ssl
 import threading
@@ -273,9 +274,9 @@ class Connection:
 
         await self._run_in_thread(work, timeout)
 
-    async def ping(self, *, timeout: float) -> None:
+    async def ping(self, *, timeout: float) -> list[Result]:
         """Send COM_PING. Raises LostError."""
-        await self._run_in_loop(PING, timeout)
+        return await self._run_in_loop(PING, timeout)
 
     async def _run_in_loop(
         self, packet: bytes, timeout: float, known: Sequence[Result | None] = ()
@@ -283,7 +284,7 @@ class Connection:
         if self._closed:
             raise LostError(self.key, "the connection is closed", timed_out=False)
         try:
-            return await self._get_exchange().run(packet, timeout=self._total_timeout(timeout), known=known)
+            return await self.exchange.run(packet, timeout=self._total_timeout(timeout), known=known)
         except ErrorReply as refusal:
             raise self._error_for(refusal.errno, refusal.text) from None
         except NoReplyError:
@@ -303,7 +304,9 @@ class Connection:
     def _total_timeout(self, timeout: float) -> float:
         return timeout + round_trips.allowance(_STATEMENT_ROUND_TRIPS, self.key.hostname)
 
-    def _get_exchange(self) -> Exchange:
+    @property
+    def exchange(self) -> Exchange:
+        """Return the means to run commands in the event loop. It is valid until a thread runs one."""
         if self._exchange is None:
             used = self._socket()
             used.setblocking(False)
@@ -377,11 +380,14 @@ class Connection:
         The next operation on the connection cancels the watch.
         """
         if not self._closed:
-            self._get_exchange().watch(on_event)
+            self.exchange.watch(on_event)
+
+    def expiry(self, lifetime: float) -> float:
+        """Return the monotonic time at which the connection reaches this age. A value of 0 means no limit."""
+        return self._opened_at + lifetime if lifetime > 0 else math.inf
 
     def is_older(self, seconds: float) -> bool:
-        """Return whether the connection is older than ``seconds``. A value of 0 means no limit."""
-        return 0 < seconds < time.monotonic() - self._opened_at
+        return self.expiry(seconds) < time.monotonic()
 
     @property
     def peer_address(self) -> str:

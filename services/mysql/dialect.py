@@ -16,7 +16,7 @@ from services.model.versions import Version
 from services.mysql.channel_options import CHANNEL_OPTIONS
 from services.mysql.literals import is_quotable
 
-__all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_columns"]
+__all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_column_name", "modern_columns"]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -485,10 +485,11 @@ def modern_columns(row: Mapping[str, Any]) -> dict[str, Any]:
 
 @cache
 def _modern_column_names(names: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(map(_modern_column_name, names))
+    return tuple(map(modern_column_name, names))
 
 
-def _modern_column_name(name: str) -> str:
+@cache
+def modern_column_name(name: str) -> str:
     for old, new in (
         ("Master_", "Source_"),
         ("_Master", "_Source"),

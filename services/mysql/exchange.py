@@ -38,6 +38,10 @@ class Exchange:
         self._reply: asyncio.Future[list[Result]] | None = None
         self._reader = ReplyReader()
         self._on_event: Callable[[], None] | None = None
+        self._ahead = b""  # the command of `send_ahead`, until its reply has been dealt with
+        self._received = b""
+        self._error: OSError | None = None
+        self._on_reply: Callable[[bytes | None], bool] | None = None
 
     async def run(
         self, packet: bytes, *, timeout: float, known: Sequence[Result | None] = ()
@@ -54,12 +58,55 @@ class Exchange:
         timer = call_later(self._loop, timeout, self._on_timeout, reply)
         try:
             self._register()
-            if self._socket.send(packet) < len(packet):
-                raise ClosedError("the server is not reading from the connection")
+            if not self._ahead:
+                self._send(packet)
+            elif (results := self._take_over(packet)) is not None:
+                return results
             return await reply
         finally:
             timer.cancel()
             self._reply = None
+
+    def _send(self, packet: bytes) -> None:
+        if self._socket.send(packet) < len(packet):
+            raise ClosedError("the server is not reading from the connection")
+
+    def send_ahead(self, packet: bytes, on_reply: Callable[[bytes | None], bool]) -> None:
+        """Send a command on a watched connection, and pass its reply so far to ``on_reply`` as it grows.
+
+        That gets None after a network error. Unless it returns True, `run` must follow with the same command.
+        """
+        self._ahead, self._on_reply = packet, on_reply
+        try:
+            self._send(packet)
+        except OSError as error:
+            self._fail_ahead(error)
+
+    def look(self) -> None:
+        """Read what has arrived of the reply to `send_ahead`."""
+        if self._on_reply is None:
+            return
+        try:
+            self._received += self._read_available()
+        except OSError as error:
+            self._fail_ahead(error)
+            return
+        if self._on_reply(self._received):
+            self._ahead, self._received, self._on_reply = b"", b"", None
+
+    def _fail_ahead(self, error: OSError) -> None:
+        on_reply, self._error = self._on_reply, error
+        self.release()
+        if on_reply is not None:
+            on_reply(None)
+
+    def _take_over(self, packet: bytes) -> list[Result] | None:
+        assert packet == self._ahead, "another command is in flight"
+        received, self._ahead, self._received, self._on_reply = self._received, b"", b"", None
+        results = self._reader.feed(received) if received else None
+        if results is None and self._error is not None:
+            raise self._error
+        return results
 
     def watch(self, on_event: Callable[[], None]) -> None:
         """Call ``on_event`` once if the idle connection becomes readable before the next command."""
@@ -68,7 +115,7 @@ class Exchange:
 
     def release(self) -> None:
         """Unregister the socket from the event loop, and fail any command that is waiting for a reply."""
-        self._on_event = None
+        self._on_event = self._on_reply = None
         if self._is_registered:
             self._is_registered = False
             self._loop.remove_reader(self._fd)
@@ -86,6 +133,9 @@ class Exchange:
         _fail(reply, NoReplyError)
 
     def _on_readable(self) -> None:
+        if self._on_reply is not None:
+            self.look()
+            return
         reply = self._reply
         if reply is None or reply.done():
             on_event = self._on_event

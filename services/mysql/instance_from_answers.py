@@ -19,7 +19,6 @@ from services.mysql.channels_from_rows import (
     apply_gtid_assignment,
     apply_replica_status,
     format_filter_rules,
-    progress_fields,
 )
 from services.mysql.column_values import named_values, text
 from services.mysql.connection import Row
@@ -32,7 +31,6 @@ from services.mysql.instance_from_rows import (
     apply_semi_sync,
     apply_settings,
     apply_variables,
-    variable_fields,
 )
 from services.mysql.poll_queries import CLONE_VARIABLE, NEWER_SOURCE, STRICT_MODE, Topic
 from services.mysql.privileges import is_granted, missing_feature_privileges, missing_privileges
@@ -51,7 +49,6 @@ Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
 _SCHEDULER = "event_scheduler"
 _MAX_GUESSES = 64
-_ROUTINE_TOPICS = frozenset({Topic.VARIABLES, Topic.CHANNELS, Topic.LOG, Topic.STATUS})
 _EVENT_TOPICS = frozenset({Topic.EVENTS, Topic.GRANTS, Topic.DUMPS})
 
 
@@ -146,14 +143,8 @@ def instance_from_poll(
     results are recomputed. A result counts as unchanged if it is the same object.
     """
     before, instance = last or ({}, Instance(key=key))
-
     new = {topic for topic, rows in answers.items() if before.get(topic) is not rows}
-
-    progress = _routine_progress(instance, before, answers, new) if last is not None else None
-    if progress is not None:  # the common case, which needs only one copy
-        instance = with_fields(instance, progress)
-    else:
-        instance = _apply_results(instance, answers, set(Topic) if last is None else new, policy)
+    instance = _apply_results(instance, answers, set(Topic) if last is None else new, policy)
     if instance.has_innodb_binlog:  # it is as durable as InnoDB, and cannot wait for replicas
         instance = with_fields(instance, {"sync_binlog": 1, "semi_sync_available": False})
     if instance.is_galera_node and Topic.GALERA in answers:
@@ -166,28 +157,6 @@ def instance_from_poll(
     if last is None and (now := answers[Topic.SETTINGS][0].get("server_time")):
         instance = with_fields(instance, {"started_at": int(now) - instance.uptime_seconds})
     return instance
-
-
-def _routine_progress(
-    instance: Instance, before: Answers, answers: Answers, new: set[Topic]
-) -> dict[str, Any] | None:
-    """Return the fields to update if the ``new`` topics show only a server's progress, and None otherwise."""
-    if not new <= _ROUTINE_TOPICS or instance.external_channels:
-        return None
-    fields = variable_fields(answers[Topic.VARIABLES][0]) if Topic.VARIABLES in new else {}
-    if fields and fields["server_id"] != instance.server_id:
-        return None
-    if Topic.CHANNELS in new:
-        positions = progress_fields(instance, before[Topic.CHANNELS], answers[Topic.CHANNELS])
-        if positions is None:
-            return None
-        fields |= positions
-    if Topic.STATUS in new:
-        uptime = _uptime_if_only_change(before.get(Topic.STATUS, []), answers[Topic.STATUS])
-        if uptime is None:
-            return None
-        fields["uptime_seconds"] = uptime
-    return fields | _binlog_fields(answers[Topic.LOG]) if Topic.LOG in new else fields
 
 
 def _apply_results(
@@ -243,24 +212,11 @@ def _apply_channels(instance: Instance, answers: Answers, policy: DiscoveryPolic
     )
 
 
-def _uptime_if_only_change(before: list[Row], after: list[Row]) -> int | None:
-    """Return the new uptime if it is the only status value that changed, and None otherwise."""
-    if len(before) != len(after):
-        return None
-    others = [row for row, known in zip(after, before, strict=True) if row is not known and row != known]
-    is_only = len(others) == 1 and others[0]["Variable_name"] == "Uptime"
-    return int(others[0]["Value"]) if is_only else None
-
-
 def apply_binlog_status(instance: Instance, log: list[Row]) -> Instance:
     """Return the instance with its current binary log position and binary log filters."""
-    return with_fields(instance, _binlog_fields(log))
-
-
-def _binlog_fields(log: list[Row]) -> dict[str, Any]:
     end = BinlogCoordinates(str(log[0]["File"]), int(log[0]["Position"])) if log else NO_COORDINATES
     filters = format_filter_rules(log[0], ("Binlog_Do_DB", "Binlog_Ignore_DB")) if log else ""
-    return {"self_coordinates": end, "binlog_filters": filters}
+    return with_fields(instance, {"self_coordinates": end, "binlog_filters": filters})
 
 
 def parse_binlog_start(events: list[Row]) -> str:

@@ -23,7 +23,6 @@ __all__ = [
     "apply_settings",
     "apply_variables",
     "is_galera",
-    "variable_fields",
 ]
 
 _GALERA_STATES = {"1": "RECOVERING", "2": "ONLINE", "3": "ONLINE", "4": "ONLINE"}
@@ -39,10 +38,10 @@ _NO_GROUP: dict[str, Any] = {
 
 
 def apply_variables(instance: Instance, row: Row) -> Instance:
-    return with_fields(instance, variable_fields(row))
+    return with_fields(instance, _variable_fields(row))
 
 
-def variable_fields(row: Row) -> dict[str, Any]:
+def _variable_fields(row: Row) -> dict[str, Any]:
     """Return the fields for the system variables that can change at any time."""
     return {
         "server_id": int(row["server_id"]),

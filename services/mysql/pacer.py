@@ -70,6 +70,10 @@ class Pacer:
         self._interval, self._demand = interval, servers / interval
         (self._has_demand.set if servers else self._has_demand.clear)()
 
+    @property
+    def is_active(self) -> bool:
+        return bool(self._demand)
+
     def queue(self, wake: Callable[[], None], rank: Rank) -> Turn | None:
         """Return None if a poll may start now. Otherwise ``wake`` is called when it may."""
         now = time.monotonic()

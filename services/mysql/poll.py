@@ -13,6 +13,7 @@ from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.model.master_settings import is_any_closed
+from services.model.progress import differs_only_in_progress
 from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
 from services.mysql.column_values import flag, named_values
 from services.mysql.connection import Connection, Login, Row
@@ -20,6 +21,7 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import StatementError
 from services.mysql.external_channels import are_external
 from services.mysql.group_backlog import GroupBacklog
+from services.mysql.heartbeat import Heartbeat
 from services.mysql.instance_from_answers import DiscoveryPolicy, apply_binlog_status, instance_from_poll
 from services.mysql.instance_from_rows import (
     apply_master_settings,
@@ -39,8 +41,9 @@ from services.mysql.poll_queries import (
     regular_queries,
     semi_sync_query,
 )
-from services.mysql.semi_sync_heartbeat import SemiSyncHeartbeat
-from services.mysql.text_protocol import Result
+from services.mysql.progress_reader import ProgressReader, has_plain_progress
+from services.mysql.quiet_watch import QuietCommand
+from services.mysql.text_protocol import Result, query_packet
 from services.mysql.worker_errors import WorkerErrors
 
 __all__ = ["HELLO", "PartialPollError", "PolledServer"]
@@ -82,8 +85,10 @@ class PolledServer:
         self._refusals: dict[Topic, str] = {}  # failed queries, retried only once a minute
         self._last_full_poll_at = float("-inf")
         self._worker_errors = WorkerErrors()
-        self._heartbeat = SemiSyncHeartbeat(counts_commits=policy.watches_acknowledgements)
+        self._heartbeat = Heartbeat(counts_commits=policy.watches_acknowledgements)
         self._backlog = GroupBacklog()
+        self._batch: tuple[Sequence[PollQuery], list[Result]] = (), []  # the last round trip
+        self._progress: tuple[tuple[PollQuery, ...], ProgressReader] | None = None
         self._readers: list[str] = []
         self._readers_changed = True
         """Whether the replica counts just changed. A new replica's dump thread may show up a poll later."""
@@ -104,20 +109,16 @@ class PolledServer:
             raise
         return cls(connection, rows[0][0], policy)
 
-    async def poll(self, *, timeout: float, with_settings: bool = False) -> Instance:
+    async def poll(self, *, timeout: float, with_settings: bool = False, was_sent: bool = False) -> Instance:
         """Poll the server in one batch of queries, including the infrequent queries once a minute.
 
-        ``with_settings`` reads the settings that matter to a master even if they are not due.
-        Raises PartialPollError, LostError or ConnectError.
+        ``with_settings`` reads the settings that matter to a master even if they are not due. ``was_sent``
+        continues a `quiet_poll`. Raises PartialPollError, LostError or ConnectError.
         """
         began = time.monotonic()
-        everything = began - self._last_full_poll_at >= RARE_SECONDS
+        everything = began >= self.everything_due_at and not was_sent
         with_readers = everything or self._readers_changed
-        due = self._queries
-        if not everything:
-            due = regular_queries(due, with_readers, self._watches_events, with_settings or self._is_closed)
-            if self._refusals:
-                due = tuple(query for query in due if query.topic not in self._refusals)
+        due = self._queries if everything else self._regular_queries(with_settings=with_settings)
         # On MariaDB the events query needs an on-disk temporary table, so it runs only when necessary.
         is_optional = self.dialect.mariadb and not self._policy.watches_events
         await self._update(_without_events(due) if is_optional else due, timeout)
@@ -148,11 +149,48 @@ class PolledServer:
             instance = with_fields(
                 instance, {"ip_address": address, "is_polled_over_tls": self.connection.uses_tls}
             )
+        if self._progress is not None and self._last is not None:
+            is_same = self._progress[1].suits(instance) and differs_only_in_progress(self._last[1], instance)
+            self._progress = self._progress if is_same else None
         self._last = self._answers.copy(), instance
         if not instance.is_group_member:
             return instance
         galera = named_values(self._answers.get(Topic.GALERA_STATUS, ()))
         return self._backlog.apply(instance, began, self._answers.get(Topic.GROUP_BACKLOG, ()), galera)
+
+    @property
+    def everything_due_at(self) -> float:
+        """Return the monotonic time from which a poll includes the infrequent queries."""
+        return self._last_full_poll_at + RARE_SECONDS
+
+    @property
+    def last_reply(self) -> bytes:
+        """Return the reply of the last round trip, as it was received."""
+        return b"".join(result.head + result.body for result in self._batch[1])
+
+    def _regular_queries(self, *, with_settings: bool = False) -> tuple[PollQuery, ...]:
+        with_settings = with_settings or self._is_closed
+        due = regular_queries(self._queries, self._readers_changed, self._watches_events, with_settings)
+        return tuple(query for query in due if query.topic not in self._refusals) if self._refusals else due
+
+    def quiet_poll(self) -> tuple[bytes, ProgressReader] | None:
+        """Return the packet of the next regular poll and a reader of its reply. Call it right after `poll`.
+
+        Return None if no such reply is known for the server's state, or if it needs several round trips.
+        """
+        if self._last is None or not has_plain_progress(instance := self._last[1]):
+            return None
+        has_worker_error = self._answers[Topic.CHANNELS] is not self._results[Topic.CHANNELS][0].rows
+        if has_worker_error or (self.dialect.mariadb and self._readers_changed):
+            return None
+        due = self._regular_queries()
+        if self.dialect.mariadb and not self._policy.watches_events and due != _without_events(due):
+            return None
+        if tuple(self._batch[0]) == due:
+            self._progress = due, ProgressReader(due, self._batch[1], instance)
+        if self._progress is None or self._progress[0] != due:
+            return None
+        return _packet_of(due), self._progress[1]
 
     async def _update_special_topics(self, timeout: float) -> None:
         """Add the queries that only group members and masters with an external source need."""
@@ -266,11 +304,20 @@ class PolledServer:
 
     async def heartbeat(self, *, timeout: float) -> bool:
         """Check that the server responds, and return whether semi-sync has changed since the last poll."""
+        return await self._heartbeat.has_changed(self.connection, self._semi_sync_source, timeout=timeout)
+
+    def quiet_heartbeat(self) -> QuietCommand:
+        return self._heartbeat.quiet_command(self._semi_sync_source)
+
+    @property
+    def _semi_sync_source(self) -> Instance | None:
+        """Return the last poll if it shows the semi-sync source plugin, and the status can be read."""
         known = self._last[1] if self._last is not None else None
-        if known is None or not known.semi_sync_master_wait_point or Topic.STATUS in self._refusals:
-            await self.connection.ping(timeout=timeout)
-            return False
-        return await self._heartbeat.has_changed(self.connection, known, timeout=timeout)
+        return (
+            known
+            if known and known.semi_sync_master_wait_point and Topic.STATUS not in self._refusals
+            else None
+        )
 
     async def _run(
         self, queries: Sequence[PollQuery], timeout: float, before: Sequence[str] = ()
@@ -281,6 +328,7 @@ class PolledServer:
             known += self._results.get(query.topic) or [None] * query.result_sets
         sql = "; ".join([*before, batch_statement(tuple(queries))])
         results = await self.connection.query_texts(sql, timeout=timeout, known=known)
+        self._batch = queries, results
         answers, index = {}, len(before)
         for query in queries:
             self._results[query.topic] = results[index : index + query.result_sets]
@@ -344,3 +392,8 @@ class PolledServer:
 @lru_cache(maxsize=256)
 def _without_events(queries: tuple[PollQuery, ...]) -> tuple[PollQuery, ...]:
     return tuple(query for query in queries if query.topic is not Topic.EVENTS)
+
+
+@lru_cache(maxsize=256)
+def _packet_of(queries: tuple[PollQuery, ...]) -> bytes:
+    return query_packet(batch_statement(queries))

@@ -11,14 +11,25 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from services.model.value import Value
-from services.mysql.result_pattern import Cell, ResultPattern, TextRow
 
-__all__ = ["PING", "ErrorReply", "MalformedError", "ReplyReader", "Result", "TextRow", "query_packet"]
+__all__ = [
+    "NULL",
+    "PING",
+    "ErrorReply",
+    "MalformedError",
+    "ReplyReader",
+    "Result",
+    "TextRow",
+    "query_packet",
+    "read_int",
+]
+
+TextRow = dict[str, str | None]
 
 PING = b"\x01\x00\x00\x00\x0e"
 _QUERY = b"\x03"
 _OK, _LOCAL_FILE, _END, _ERROR = 0x00, 0xFB, 0xFE, 0xFF
-_NULL = 0xFB
+NULL = 0xFB
 _LENGTHS = {0xFC: 2, 0xFD: 3, 0xFE: 8}
 """The size of a length-encoded integer, by its prefix byte. A smaller first byte is the value itself."""
 _END_BYTES = 9
@@ -26,8 +37,6 @@ _END_BYTES = 9
 _PACKET_MAX = 0xFFFFFF
 """A packet of this size is continued in the next packet."""
 _REPLY_MAX = 256 * 2**20
-_PATTERN_MAX = 2**16
-"""A longer result gets no pattern, which would double its memory."""
 _SHARED_ROW_BYTES = 256
 _MORE_RESULTS = 0x0008
 _NAME = 4
@@ -61,7 +70,6 @@ class Result(Value, frozen=True):
     names: tuple[str, ...] = ()
     has_next: bool = False
     ends: Sequence[int] = ()
-    pattern: ResultPattern | None = None
 
 
 def query_packet(sql: str) -> bytes:
@@ -90,8 +98,8 @@ class ReplyReader:
         results, earlier = self._results, self._known
         while self._begin < len(data):
             known = earlier[len(results)] if len(results) < len(earlier) else None
-            result = None if known is None or self._head else _recognise(known, data, self._begin)
-            if result is not None:
+            if known is not None and not self._head and _is_at(known, data, self._begin):
+                result = known
                 self._begin += len(result.head)
             else:
                 try:
@@ -119,7 +127,7 @@ class ReplyReader:
             if known is not None and known.head and data.startswith(known.head, begin):
                 self._head, self._names = known.head, known.names
             else:
-                for _ in range(_read_int(first, 0)[0] + 1):  # column definitions and the EOF packet
+                for _ in range(read_int(first, 0)[0] + 1):  # column definitions and the EOF packet
                     _, after = _read_packet(data, after)
                 self._head, self._names = _parse_columns(data[begin:after])
             self._at = self._begin = begin + len(self._head)
@@ -129,9 +137,7 @@ class ReplyReader:
         rows = known.rows if known is not None and known.rows == self._rows else self._rows
         body, head, ends = self._data[self._begin : self._at], self._head, array("Q", self._ends)
         self._head, self._rows, self._ends = b"", [], []
-        return Result(
-            rows, body, head, self._names, has_next, ends, _learn_pattern(similar, rows, body, ends)
-        )
+        return Result(rows, body, head, self._names, has_next, ends)
 
     def _read_rows(self, known: Result | None) -> bool:
         """Read the rows, reusing unchanged ones from ``known``, and return whether another result follows."""
@@ -165,43 +171,8 @@ _shared_row = lru_cache(maxsize=4096)(_parse_row)
 """Most servers have the same values of a hundred variables, whose rows would take 30 KiB for each server."""
 
 
-def _recognise(known: Result, data: bytes, at: int) -> Result | None:
-    """Return the result at the offset if it equals ``known`` or matches its pattern, and None otherwise."""
-    if not data.startswith(known.head, at):
-        return None
-    at += len(known.head)
-    if data.startswith(known.body, at):
-        return known
-    rows = None if known.pattern is None else known.pattern.read(data, at, known.rows)
-    if rows is None:
-        return None
-    body = data[at : at + len(known.body)]
-    return Result(rows, body, known.head, known.names, known.has_next, known.ends, known.pattern)
-
-
-def _learn_pattern(
-    known: Result | None, rows: list[TextRow], body: bytes, ends: Sequence[int]
-) -> ResultPattern | None:
-    """Return a pattern with gaps for the values that have changed, provided that no row changed its size."""
-    if known is None or known.ends != ends or len(body) > _PATTERN_MAX:
-        return None
-    changing = set(known.pattern.cells if known.pattern is not None else ())
-    for number, (row, before) in enumerate(zip(rows, known.rows, strict=True)):
-        if row is not before:
-            changing.update((number, name) for name, value in row.items() if value != before[name])
-    spans: dict[Cell, tuple[int, int]] = {}
-    for number in {number for number, _ in changing}:
-        at = (ends[number - 1] if number else 0) + 4
-        for name in known.names:
-            if body[at] == _NULL:
-                at += 1
-                spans.pop((number, name), None)  # of columns with the same name, the last one counts
-                continue
-            length, start = _read_int(body, at)
-            at = start + length
-            if (number, name) in changing:
-                spans[number, name] = start, at
-    return ResultPattern(body, spans) if spans else None
+def _is_at(known: Result, data: bytes, at: int) -> bool:
+    return data.startswith(known.head, at) and data.startswith(known.body, at + len(known.head))
 
 
 def _read_packet(data: bytes, at: int) -> tuple[bytes, int]:
@@ -225,7 +196,7 @@ def _parse_columns(head: bytes) -> tuple[bytes, tuple[str, ...]]:
     """Return a result's header and column names, cached so that servers of one version share the objects."""
     packet, at = _read_packet(head, 0)
     names = []
-    for _ in range(_read_int(packet, 0)[0]):
+    for _ in range(read_int(packet, 0)[0]):
         packet, at = _read_packet(head, at)
         names.append(_read_strings(packet, _NAME + 1)[_NAME] or "")
     if _read_packet(head, at)[0][0] != _END:
@@ -241,8 +212,8 @@ def _read_strings(packet: bytes, count: int) -> list[str | None]:
     for _ in range(count):
         length = packet[at]
         at += 1
-        if length >= _NULL:
-            if length == _NULL:
+        if length >= NULL:
+            if length == NULL:
                 texts.append(None)
                 continue
             length, at = _read_multibyte_int(packet, at - 1)
@@ -262,13 +233,13 @@ def _read_multibyte_int(packet: bytes, at: int) -> tuple[int, int]:
     return int.from_bytes(packet[at + 1 : at + 1 + size], "little"), at + 1 + size
 
 
-def _read_int(packet: bytes, at: int) -> tuple[int, int]:
+def read_int(packet: bytes, at: int) -> tuple[int, int]:
     """Decode a length-encoded integer, and return it with the offset of the next byte."""
-    return (packet[at], at + 1) if packet[at] < _NULL else _read_multibyte_int(packet, at)
+    return (packet[at], at + 1) if packet[at] < NULL else _read_multibyte_int(packet, at)
 
 
 def _status_flags_offset(packet: bytes) -> int:
-    return _read_int(packet, _read_int(packet, 1)[1])[1]
+    return read_int(packet, read_int(packet, 1)[1])[1]
 
 
 def _has_next(packet: bytes, at: int) -> bool:

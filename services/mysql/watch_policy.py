@@ -12,6 +12,7 @@ from services.mysql.instance_from_answers import DiscoveryPolicy
 __all__ = ["DEAD_AT_ONCE", "WatchPolicy"]
 
 DEAD_AT_ONCE = 32
+_LONGEST_TURN_POLLS = 20
 _BACKOFF_AFTER_FAILURES = 12
 """After this many failures, polling backs off even if no backoff factor is configured."""
 _BACKOFF_FACTOR = 1.25
@@ -50,6 +51,11 @@ class WatchPolicy:
     @property
     def ping_interval(self) -> float:
         return min(self.heartbeat, self.urgent_ping_timeout / 2)
+
+    @property
+    def longest_turn(self) -> float:
+        """Return the time after which a poll starts even if the pacer has not admitted it."""
+        return _LONGEST_TURN_POLLS * self.poll
 
     @property
     def longest_interval(self) -> float:

@@ -7,6 +7,8 @@ watcher reports the results of those checks.
 
 A watcher never hangs, because every check has a timeout. While a poll is overdue, the watcher opens a second
 connection to distinguish a slow server from a dead one.
+
+While only a server's positions move, the watcher leaves its routine polls and pings to a `QuietWatch`.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from services.model.commit_wait import DISK_FULL, is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.poll_reports import QuietPoll
 from services.mysql.alarm import Alarm, ReplyTimeout
 from services.mysql.classification import Classifier
 from services.mysql.commit_look import CommitSampler, is_writable_master
@@ -33,6 +36,8 @@ from services.mysql.lane import Lane
 from services.mysql.last_addresses import LastAddress, remember_address, remember_server
 from services.mysql.pacer import Pacer, Rank
 from services.mysql.poll import PartialPollError, PolledServer
+from services.mysql.quiet_polls import quiet_poll_command
+from services.mysql.quiet_watch import QuietWatch, SentCommand
 from services.mysql.server_identity import ReportedNameVerifier
 from services.mysql.server_socket import speaks_http
 from services.mysql.watch_policy import DEAD_AT_ONCE, WatchPolicy
@@ -55,9 +60,6 @@ _FULL_AFTER_SECONDS = 1.0
 
 _STUCK_REPORT_SECONDS = 1.0
 
-_LONGEST_TURN_POLLS = 20
-"""A poll starts after this many intervals even if the pacer has not admitted it."""
-
 _REGRANT_SECONDS = 15.0
 """The lifetime of a connection that lacks privileges: a global GRANT applies only to new connections."""
 
@@ -74,7 +76,8 @@ class Watcher:
     """Monitors one server until ``stop`` is called, and passes the result of each check to ``report``.
 
     All watchers of a process share ``lane``, which limits concurrent connections to unreachable servers, and
-    ``pacer``, which delays routine polls while the process is overloaded.
+    ``pacer``, which delays routine polls while the process is overloaded. ``report_quiet`` takes the place
+    of ``report`` for quiet polls.
     """
 
     def __init__(
@@ -86,6 +89,7 @@ class Watcher:
         lane: asyncio.Semaphore | None = None,
         *,
         pacer: Pacer | None = None,
+        report_quiet: Callable[[QuietPoll], None] | None = None,
     ) -> None:
         self.key = key
         self.has_finding = False
@@ -98,11 +102,13 @@ class Watcher:
         self._login = login
         self._policy = policy
         self._report = report
+        self._report_quiet = report_quiet or (lambda poll: report(poll.as_observation()))
         self._server: PolledServer | None = None
         self._wake = Alarm()
         self._burst: list[float] = []
         self._light = False
         self._is_requested = False
+        self._is_repeating = False  # the last check timed out while this process was late
         self._has_replicas = False
         self._has_responded = False
         self._contact_at: float | None = None
@@ -192,48 +198,110 @@ class Watcher:
         self._is_exempt = is_exempt
 
     async def _run(self) -> None:
+        sent: SentCommand | None = None
         while True:
-            self._wake.reset()
-            light = self._light or 0 < len(self._burst) < len(BURST_SECONDS)
-            is_urgent, ends_burst = bool(self._burst), len(self._burst) == 1
-            if self._burst:
-                pause = self._burst.pop(0)
-                if self._server is not None and pause >= _WATCHED_PAUSE_SECONDS:
-                    self._server.connection.watch(self._on_closed_by_server)
-                await self._wake.wait(0.0 if self._is_requested else pause)
-            requested, self._is_requested = self._is_requested, False
-            is_limited = self._failures and not (is_urgent or self._burst or self._fast_reconnect)
-            is_in_lane = is_limited and await self._lane.enter()
-            late_before = self._pacer.late_seconds
-            try:
-                observation = await self._check(light=light and not requested, is_requested=requested)
-            except Exception as error:
-                # A bug in orchestray must not stop the monitoring, or be mistaken for a server failure.
-                _log.exception("check failed", instance=str(self.key))
-                observation = self._failure(
-                    CheckOutcome.UNKNOWN, f"internal error: {error}", time.monotonic()
-                )
-            finally:
-                if is_in_lane:
-                    self._lane.leave()
-            if not self._timeouts.is_evidence(observation, late_before):
-                self._is_requested |= requested
-                self._burst = self._burst or [0.0] * is_urgent
+            polled = await (self._next_check() if sent is None else self._check_and_report(sent=sent))
+            sent = None
+            if self._burst or self._is_repeating:
                 continue
-            if _is_conclusive(observation):
-                self._burst = []
-            # Always report the last check of a burst, even if the next burst has been requested meanwhile.
-            # Otherwise a caller that repeats its request would keep the server from being reported at all.
-            if requested or ends_burst or not (self._burst and self._is_unchanged(observation)):
-                is_awaited = requested or is_urgent
-                self._emit(replace(observation, is_awaited=True) if is_awaited else observation)
-            self._count_failure(observation)
-            if not self._burst:
-                pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
-                is_routine, self._light = not (self._light or self._fast_reconnect), False
-                await self._wait_for_next_poll(pause)
-                if is_routine and not (self._wake.rings or self._is_exempt):
-                    await self._wait_for_turn()
+            pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
+            is_routine, self._light = not (self._light or self._fast_reconnect), False
+            if is_routine and polled is not None:
+                sent, pause = await self._watch_quietly(polled, pause)
+                if sent is not None:
+                    continue
+            await self._wait_for_next_poll(pause)
+            if is_routine and not self._wake.rings:
+                await self._wait_for_turn()
+
+    async def _next_check(self) -> Observation | None:
+        self._wake.reset()
+        light = self._light or 0 < len(self._burst) < len(BURST_SECONDS)
+        is_urgent, ends_burst = bool(self._burst), len(self._burst) == 1
+        if self._burst:
+            pause = self._burst.pop(0)
+            if self._server is not None and pause >= _WATCHED_PAUSE_SECONDS:
+                self._server.connection.watch(self._on_closed_by_server)
+            await self._wake.wait(0.0 if self._is_requested else pause)
+        requested, self._is_requested = self._is_requested, False
+        return await self._check_and_report(
+            light=light and not requested, requested=requested, is_urgent=is_urgent, ends_burst=ends_burst
+        )
+
+    async def _check_and_report(
+        self,
+        *,
+        light: bool = False,
+        requested: bool = False,
+        is_urgent: bool = False,
+        ends_burst: bool = False,
+        sent: SentCommand | None = None,
+    ) -> Observation | None:
+        """Run one check, or continue the ``sent`` one. Return its report if that is of an ordinary poll."""
+        is_limited = self._failures and not (is_urgent or self._burst or self._fast_reconnect)
+        is_in_lane = is_limited and await self._lane.enter()
+        late_before = self._pacer.late_seconds if sent is None else sent.late_before
+        try:
+            observation = await self._check(light=light, is_requested=requested, sent=sent)
+        except Exception as error:
+            # A bug in orchestray must not stop the monitoring, or be mistaken for a server failure.
+            _log.exception("check failed", instance=str(self.key))
+            observation = self._failure(CheckOutcome.UNKNOWN, f"internal error: {error}", time.monotonic())
+        finally:
+            if is_in_lane:
+                self._lane.leave()
+        self._is_repeating = not self._timeouts.is_evidence(observation, late_before)
+        if self._is_repeating:
+            self._is_requested |= requested
+            self._burst = self._burst or [0.0] * is_urgent
+            return None
+        if _is_conclusive(observation):
+            self._burst = []
+        # Always report the last check of a burst, even if the next burst has been requested meanwhile.
+        # Otherwise a caller that repeats its request would keep the server from being reported at all.
+        if requested or ends_burst or not (self._burst and self._is_unchanged(observation)):
+            observation = replace(observation, is_awaited=True) if requested or is_urgent else observation
+            self._emit(observation)
+        self._count_failure(observation)
+        return None if light or is_urgent else observation
+
+    async def _watch_quietly(self, polled: Observation, pause: float) -> tuple[SentCommand | None, float]:
+        """Return the poll that is in flight when the quiet period ends, or the time until the next poll."""
+        server, poll_at = self._server, time.monotonic() + pause
+        if server is None:
+            return None, pause
+        classifier = self._classifier if self._policy.queries else None
+        poll = quiet_poll_command(server, polled, self._commits, classifier, self._report_quiet)
+        if poll is None:
+            return None, pause
+        until = min(server.everything_due_at, server.connection.expiry(self._lifetime))
+        while not self._wake.rings:
+            server.connection.watch(self._on_closed_by_server)
+            quiet = QuietWatch(
+                server.connection.exchange,
+                poll,
+                server.quiet_heartbeat() if self._has_replicas else None,
+                policy=self._policy,
+                pacer=self._pacer,
+                rank=self._rank,
+                alarm=self._wake,
+                until=until,
+            )
+            sent = await quiet.run(poll_at, self._contact_at or 0.0)
+            self._contact_at, poll_at = max(self._contact_at or 0.0, quiet.contact_at), quiet.poll_at
+            if sent is None or sent.is_poll:
+                return sent, 0.0
+            await self._ping(server, sent)
+        return None, 0.0
+
+    def _rank(self) -> Rank | None:
+        if self._is_exempt:
+            return None
+        return Rank.HAS_FINDING if self.has_finding and not self._failures else _rank_of(self._reported)
+
+    @property
+    def _lifetime(self) -> float:
+        return _REGRANT_SECONDS if self._lacks_grants else self._policy.lifetime
 
     def _count_failure(self, observation: Observation) -> None:
         """Count consecutive failures, and verify the first one with a burst."""
@@ -243,10 +311,11 @@ class Watcher:
             self._burst = list(BURST_SECONDS[1:])
 
     async def _wait_for_turn(self) -> None:
-        rank = Rank.HAS_FINDING if self.has_finding and not self._failures else _rank_of(self._reported)
-        if (turn := self._pacer.queue(self._wake.wake_up, rank)) is not None:
+        if (rank := self._rank()) is not None and (
+            turn := self._pacer.queue(self._wake.wake_up, rank)
+        ) is not None:
             try:
-                await self._wait_for_next_poll(_LONGEST_TURN_POLLS * self._policy.poll)
+                await self._wait_for_next_poll(self._policy.longest_turn)
             finally:
                 turn.cancel()
 
@@ -273,22 +342,24 @@ class Watcher:
                 return
             await self._ping(server)
 
-    async def _ping(self, server: PolledServer) -> None:
+    async def _ping(self, server: PolledServer, sent: SentCommand | None = None) -> None:
         """Ping the server. If the reply is overdue, also open a new connection to detect a hang sooner.
 
         The ping and the connection attempt each time out after one heartbeat. A failed attempt is reported.
         """
-        heartbeat, late_before = self._policy.ping_timeout * self._timeouts.factor, self._pacer.late_seconds
+        heartbeat = self._policy.ping_timeout * self._timeouts.factor
         connecting: asyncio.Future[Connection] | None = None
-        began = time.monotonic()  # a failure is dated from the start of the ping
+        # A failure is dated from the start of the ping.
+        _, began, waited, late_before = sent or (False, time.monotonic(), 0.0, self._pacer.late_seconds)
 
         def connect() -> None:
             nonlocal connecting
             connecting = asyncio.ensure_future(Connection.open(self.key, self._login, timeout=heartbeat))
 
-        late = ReplyTimeout(heartbeat * _PING_OVERDUE + round_trips.allowance(1, self.key.hostname), connect)
+        overdue = heartbeat * _PING_OVERDUE + round_trips.allowance(1, self.key.hostname)
+        late = ReplyTimeout(overdue - waited, connect)
         try:
-            has_changed = await server.heartbeat(timeout=heartbeat)
+            has_changed = await server.heartbeat(timeout=heartbeat - waited)
             self._contact_at = time.monotonic()
             if has_changed:
                 self.check_now()
@@ -345,10 +416,10 @@ class Watcher:
             return False
         return all(getattr(last, name) == getattr(now, name) for name in _URGENT_FIELDS)
 
-    async def _check(self, *, light: bool, is_requested: bool) -> Observation:
-        began = time.monotonic()
+    async def _check(self, *, light: bool, is_requested: bool, sent: SentCommand | None) -> Observation:
+        began = time.monotonic() if sent is None else sent.began
         try:
-            instance = await self._poll(light=light, is_requested=is_requested)
+            instance = await self._poll(light=light, is_requested=is_requested, sent=sent)
         except ConnectError as error:
             self._disconnect()
             return self._failure(*await self._diagnose(error), began, errno=error.errno)
@@ -413,11 +484,14 @@ class Watcher:
                 return CheckOutcome.NOT_MYSQL, "this is not a MySQL server: it speaks HTTP"
         return error.outcome, error.reason
 
-    async def _poll(self, *, light: bool, is_requested: bool) -> Instance:
+    async def _poll(self, *, light: bool, is_requested: bool, sent: SentCommand | None) -> Instance:
         """Poll the server. With ``light``, read only the replication state if the rest is already known."""
         policy = self._policy
-        lifetime = _REGRANT_SECONDS if self._lacks_grants else policy.lifetime
-        if self._server is not None and not light and self._server.connection.is_older(lifetime):
+        if (
+            self._server is not None
+            and not (light or sent)
+            and self._server.connection.is_older(self._lifetime)
+        ):
             self._disconnect()
         if self._server is None:
             # While verifying a failure, allow a previously reachable server only one heartbeat to connect.
@@ -432,7 +506,8 @@ class Watcher:
             nonlocal side_check
             side_check = asyncio.ensure_future(self._check_during_slow_poll())
 
-        late = ReplyTimeout(policy.heartbeat + round_trips.allowance(2, self.key.hostname), start_side_check)
+        overdue = policy.heartbeat + round_trips.allowance(2, self.key.hostname)
+        late = ReplyTimeout(overdue - (sent.waited_seconds if sent else 0.0), start_side_check)
         try:
             if light and self._last_polled is not None:
                 # Refresh the uptime too: if another connection reported since, a stale one implies a restart.
@@ -441,7 +516,7 @@ class Watcher:
                 )
             else:
                 self._last_polled = await self._server.poll(
-                    timeout=policy.read_timeout, with_settings=is_requested
+                    timeout=policy.read_timeout, with_settings=is_requested, was_sent=sent is not None
                 )
         finally:
             late.cancel()

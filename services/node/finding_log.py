@@ -7,12 +7,13 @@ import time
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field, replace
 
-from services.analysis import AnalysisCode
+from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis
 from services.analysis.catalog import Severity
 from services.analysis.families import Family, families_of
 from services.analysis.finding import Finding
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery, ReportEvent
 from services.model.topology.tree import Cluster, Topology
@@ -84,7 +85,7 @@ class FindingLog:
     ) -> None:
         self._inventory, self._settings, self._read_blockers = inventory, settings, read_blockers
         self._event, self._notify = event, notify
-        self._outlooks = OutlookCache()
+        self._outlooks = OutlookCache(shows_positions=False)
         self._logs: dict[str, _ClusterLog] = {}  # by cluster id, or by name if there is none
         self._position = -1  # in the inventory's log of analysed clusters
         self._holding, self._read_at = RecoveryBlockers(), 0.0
@@ -141,11 +142,11 @@ class FindingLog:
             for entry in self._inventory.last_findings.of(tree.name)
         }
         master, outlook = topology.instances.get(cluster.master_key), None
-        if master is not None and master.is_last_check_valid:  # otherwise the recovery logs its own reasons
+        policy = self._inventory.policy.analysis
+        if master is not None and _needs_outlook(master, cluster, entries.get(master.key), policy):
             supposed = await self._outlooks.predict(cluster, topology, settings)
             # The node logs a missing leader and a failed store once, not for each cluster.
             outlook = build_outlook(supposed, settings, replace(self._holding, acting="any", store_error=""))
-        policy = self._inventory.policy.analysis
         verdict = verdict_of(family, topology, entries, policy, outlook=outlook, running=running)
         log = self._logs.setdefault(_name_of(family), _ClusterLog())
         present = {(finding.code, finding.server): finding for finding in verdict.findings}
@@ -173,6 +174,16 @@ class FindingLog:
     def _announce_end(self, finding: Finding, cluster: Cluster) -> None:
         self._event("analysis", f"{finding.server}: {finding.code} has ended", finding.server, cluster.name)
         self._notify(finding, cluster, True)
+
+
+def _needs_outlook(
+    master: Instance, cluster: Cluster, entry: ReplicationAnalysis | None, policy: AnalysisPolicy
+) -> bool:
+    """The recovery of a failed master logs its own reasons, and nobody expects an unwanted failover."""
+    is_ordinary = not master.is_replica and (entry is None or entry.analysis is AnalysisCode.NO_PROBLEM)
+    return master.is_last_check_valid and (
+        policy.recovers_master(cluster.name, cluster.alias) or not is_ordinary
+    )
 
 
 def _name_of(family: Family) -> str:

@@ -100,11 +100,12 @@ def _warn_monitored_backend(inventory: Inventory, _settings: Settings, _now: flo
 
 def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Iterator[str]:
     """Yield one warning for all servers that deny the login, since a password change affects many at once."""
-    known = inventory.instances.values()
-    refusing = sorted(server.key for server in known if server.last_check_outcome is CheckOutcome.DENIED)
+    refusing = sorted(
+        server.key for server in inventory.failing if server.last_check_outcome is CheckOutcome.DENIED
+    )
     if not refusing:
         return
-    reachable = [server for server in known if server.last_check_outcome.has_replied]
+    reachable = [server for server in inventory.instances.values() if server.last_check_outcome.has_replied]
     names = ", ".join(map(str, refusing[:_NAMED_MAX])) + (", …" if len(refusing) > _NAMED_MAX else "")
     share = "all" if len(refusing) == len(reachable) else f"{len(refusing)} of the {len(reachable)}"
     yield (
@@ -116,7 +117,7 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
 
 def refused_certificates(inventory: Inventory, _settings: Settings, _now: float) -> Iterator[str]:
     """Yield one warning for all such servers. They are up, and may be writable."""
-    known = inventory.instances.values()
+    known = inventory.failing
     if refused := sorted(server.key for server in known if CERTIFICATE_REFUSED in server.last_check_error):
         yield (
             f"the TLS certificate of {name_list(refused)} is refused, so these servers are up but can be "

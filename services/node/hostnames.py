@@ -42,9 +42,9 @@ async def refresh_hostnames(inventory: Inventory, login: Callable[[], Login]) ->
 
 async def _check_names(inventory: Inventory, login: Login) -> frozenset[InstanceKey]:
     """Verify that the names due for a check still refer to the same servers. Return any new servers."""
-    for key, instance in inventory.instances.items():
+    for instance in inventory.failing:
         if instance.also_known_as and instance.last_check_outcome.is_connection_failure:
-            inventory.names.recheck_names_of(key, time.monotonic())
+            inventory.names.recheck_names_of(instance.key, time.monotonic())
     due = list(inventory.names.names_to_check(time.monotonic()).items())[:_BATCH_SIZE]
     verdicts = await asyncio.gather(*(_still_same_server(inventory, pair, login) for pair in due))
     new: set[InstanceKey] = set()

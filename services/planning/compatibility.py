@@ -6,11 +6,12 @@ Credentials are checked in ``services.changes.preflight``. Network access from t
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from services.model.binlog_gap import why_behind_gap
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance, ThreadState
+from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.rejoin_state import rebuild_advice
@@ -91,7 +92,7 @@ def why_cannot_follow(
 
 def why_cannot_follow_successor(replica: Instance, successor: Instance, policy: ReplicationPolicy) -> str:
     """Check a server that will have all of the successor's transactions, and needs only its new ones."""
-    return why_cannot_follow(replica, replace(successor, master_key=NO_KEY), policy, GtidGap())
+    return why_cannot_follow(replica, with_fields(successor, {"master_key": NO_KEY}), policy, GtidGap())
 
 
 def why_would_skip(replica: Instance, source: Instance) -> str:

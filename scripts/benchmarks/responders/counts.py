@@ -1,7 +1,8 @@
 """Count the work that a fleet's polls cause. Unlike CPU times, these figures repeat.
 
 The polls take the same path as in a node, but in one process and on a virtual clock. There is no store, and
-so no cluster record, whose GTID set causes one more analysis a minute for each cluster.
+so no cluster record, whose GTID set causes one more analysis a minute for each cluster. Each server's
+once-a-minute poll, whose reply is always parsed, is left out too.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from scripts.benchmarks.responders.fleet import Fleet
 from services.config import from_mapping
 from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
-from services.model.poll_reports import FullReport
+from services.model.poll_reports import FullReport, QuietPoll
 from services.monitoring.inventory import Inventory
 from services.monitoring.transport.report_exchange import ReportSender, decode_reports, encode_reports
 from services.monitoring.transport.topology_difference import difference
@@ -37,19 +38,25 @@ async def count_work(fleet: Fleet, rounds: int) -> Counter[str]:
     keys = [InstanceKey(one.host, one.port) for cluster in fleet.clusters for one in cluster.servers]
     servers = [await PolledServer.connect(key, login, timeout=_TIMEOUT_SECONDS) for key in keys]
     path, totals = _ReportPath(keys), Counter[str]()
+    last: dict[InstanceKey, Observation] = {}
     try:
         for number in range(1, _WARM_UP_ROUNDS + rounds + 1):
             fleet.set_time(now := float(number * _POLL_SECONDS))
-            counted = path.carry([await _poll(server) for server in servers], now)
+            counted = path.carry([await _poll(server, last) for server in servers], now)
             totals.update(counted if number > _WARM_UP_ROUNDS else {})
     finally:
         await asyncio.gather(*(server.connection.close() for server in servers))
     return totals
 
 
-async def _poll(server: PolledServer) -> Observation:
-    instance = await server.poll(timeout=_TIMEOUT_SECONDS)
-    return Observation(key=instance.key, outcome=CheckOutcome.OK, partial_success=True, instance=instance)
+async def _poll(server: PolledServer, last: dict[InstanceKey, Observation]) -> Observation | QuietPoll:
+    """Poll the server, and return the poll as a quiet one if a watcher would not have parsed it."""
+    key, quiet = server.connection.key, server.quiet_poll()
+    instance = await server.poll(timeout=_TIMEOUT_SECONDS, was_sent=quiet is not None)
+    if quiet is not None and (read := quiet[1].read(server.last_reply)):
+        return QuietPoll(last[key], *read, 0.0)
+    last[key] = Observation(key=key, outcome=CheckOutcome.OK, partial_success=True, instance=instance)
+    return last[key]
 
 
 class _ReportPath:
@@ -59,10 +66,12 @@ class _ReportPath:
         for key in keys:
             self._inventory.add(key, 0.0)
 
-    def carry(self, polls: Sequence[Observation], now: float) -> Counter[str]:
+    def carry(self, polls: Sequence[Observation | QuietPoll], now: float) -> Counter[str]:
         inventory, counts = self._inventory, Counter(polls=len(polls))
         before, changes = inventory.last_topology, inventory.changed_instances.number
+        restated = inventory.restated_instances.number
         analyses = inventory.last_findings.clusters.number
+        counts["parsed replies"] = sum(isinstance(seen, Observation) for seen in polls)
         for seen in polls:
             self._sender.add(seen, now)
         while reports := self._sender.take(now):
@@ -72,6 +81,8 @@ class _ReportPath:
         analysed = inventory.findings(now).clusters.since(analyses)
         after, changed = inventory.last_topology, inventory.changed_instances.since(changes)
         counts["cluster analyses"] = len(after.clusters if analysed is None else analysed)
-        pushed = difference(before, after, after.instances if changed is None else changed)
+        others = inventory.restated_instances.since(restated)
+        assert changed is not None and others is not None, "the logs hold more keys than any fleet has"
+        pushed = difference(before, after, changed, set(others))
         counts["bytes to a gateway"] = len(pickle.dumps(pushed, protocol=5))
         return counts

@@ -11,7 +11,15 @@ from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["NO_UUID", "TreeNode", "ancestry_of", "build_trees", "errant_transactions", "was_never_polled"]
+__all__ = [
+    "NO_UUID",
+    "TreeNode",
+    "ancestry_of",
+    "build_trees",
+    "differ_only_in",
+    "errant_transactions",
+    "was_never_polled",
+]
 
 _NEVER_READ = "Unknown"  # the version that the API shows for a server that was never polled successfully
 NO_UUID = "No"  # the UUID that the API shows for a source without one (MariaDB)
@@ -148,6 +156,11 @@ def errant_transactions(
         return ""
     own = _strip_uuids(executed, ancestors)
     return _errant_gtids(own, _strip_uuids(source_executed, ancestors), ancestors, source_uuid) if own else ""
+
+
+def differ_only_in(executed: str, other: str, uuids: frozenset[str]) -> bool:
+    """Return whether two known GTID sets are equal apart from the transactions of these servers."""
+    return bool(executed and other) and _strip_uuids(executed, uuids) == _strip_uuids(other, uuids)
 
 
 def _strip_uuids(executed: str, uuids: frozenset[str]) -> str:

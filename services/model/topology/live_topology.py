@@ -8,7 +8,7 @@ not been polled recently. The result always equals that of `services.model.topol
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Set
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from itertools import chain
 
@@ -16,6 +16,7 @@ from services.model.cluster import Cluster, ClusterIdentity
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.aliases import AliasResolver
+from services.model.topology.ancestry import differ_only_in
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.deadlines import Deadlines
 from services.model.topology.links import Links
@@ -37,12 +38,13 @@ __all__ = ["LiveTopology"]
 class LiveTopology:
     """The current topology of the caller's live mapping of instances. Call ``changed`` after each update.
 
-    ``instances`` logs the keys of changed servers. ``clusters`` logs the names of the clusters whose
-    structure may have changed.
+    ``instances`` logs the keys of changed servers, and ``restated`` those that may have changed in more than
+    their `ROUTINE_FIELDS`. ``clusters`` logs the names of the clusters whose structure may have changed.
     """
 
     def __init__(self, known: Mapping[InstanceKey, Instance], policy: TreePolicy) -> None:
         self.instances: ChangeLog[InstanceKey] = ChangeLog()
+        self.restated: ChangeLog[InstanceKey] = ChangeLog()
         self.clusters: ChangeLog[str] = ChangeLog()
         self._known = known
         self._policy = policy
@@ -55,6 +57,7 @@ class LiveTopology:
         self._deadlines = Deadlines()
         self._snapshot = Topology({}, (), 0.0)
         self._needs_placement: set[InstanceKey] = set()
+        self._changed: set[InstanceKey] = set()
         self._progressed: set[InstanceKey] = set()
 
     # updates
@@ -75,7 +78,11 @@ class LiveTopology:
             self._links.put(after)
             self._needs_placement.add(after.key)
         else:
-            self._progressed.add(after.key)
+            self._changed.add(after.key)
+
+    def progressed(self, key: InstanceKey) -> None:
+        """Record that only the `ROUTINE_FIELDS` of a server have changed."""
+        self._progressed.add(key)
 
     def removed(self, key: InstanceKey) -> None:
         self._links.remove(key)
@@ -132,28 +139,40 @@ class LiveTopology:
         self._linked, self._aliases, self._deadlines = {}, AliasResolver(), Deadlines()
         self._needs_placement = set(self._known)
         self.instances.note(before.instances)
+        self.restated.note(before.instances)
         self.clusters.note(cluster.name for cluster in before.clusters)
 
     def _update(self, now: float) -> Topology:
         due = self._deadlines.take_due(now)
-        if not (self._needs_placement or self._progressed or due):
+        if not (self._needs_placement or self._changed or self._progressed or due):
             if now != self._snapshot.now:
                 self._snapshot = self._snapshot.after(TopologyChanges(now=now, instances={}))
             return self._snapshot
         before = self._snapshot
         placed = self._recompute_placements() if self._needs_placement else _PlacementChanges()
-        moved = {*self._progressed, *due, *self._needs_placement}
-        self._needs_placement, self._progressed = set(), set()
-        changed = {
-            key: self._derive_instance(key, linked.places[key], now)
-            for key in moved | placed.keys | self._replicas_with_errant_changes(moved)
-            if (linked := self._linked.get(key)) is not None and key in linked.places
-        }
+        restated = {*self._changed, *self._needs_placement, *placed.keys}
+        moved = self._progressed.union(due, restated)
+        self._needs_placement, self._changed, self._progressed = set(), set(), set()
+        changed: dict[InstanceKey, Instance] = {}
+        errant: set[InstanceKey] = set()
+        for key in moved:
+            if (linked := self._linked.get(key)) is None or (place := linked.places.get(key)) is None:
+                continue
+            old, new = before.instances.get(key), self._derive_instance(key, place, now)
+            changed[key] = new
+            if old is None or old.gtid_errant != new.gtid_errant:
+                restated.add(key)
+            if replicas := linked.below.get(key):
+                errant.update(self._with_other_errant_gtids(replicas, linked, old, new))
+        for key in errant - moved:
+            changed[key] = self._derive_instance(key, self._linked[key].places[key], now)
         changes = TopologyChanges(
             now=now, instances=changed, gone=placed.gone, clusters=placed.clusters, ended=placed.ended
         )
         self._snapshot = before.after(changes)
         self.instances.note(chain(changed, changes.gone))
+        if restated or errant or changes.gone:
+            self.restated.note(chain(restated, errant, changes.gone))
         if placed.names:
             self.clusters.note(placed.names)
         return self._snapshot
@@ -163,19 +182,21 @@ class LiveTopology:
         self._deadlines.set(key, next_change(instance, self._policy, now))
         return with_derived_fields(instance, place, self._known, self._policy, now)
 
-    def _replicas_with_errant_changes(self, sources: Iterable[InstanceKey]) -> set[InstanceKey]:
-        """Return the replicas whose errant transactions have changed because their source's GTID set has."""
-        changed = set()
-        for source in sources:
-            linked = self._linked.get(source)
-            if linked is None:
-                continue
-            for key in linked.below.get(source, ()):
-                before = self._snapshot.instances.get(key)
-                errant = errant_gtids_of(self._known[key], linked.places[key], self._known)
-                if before is None or before.gtid_errant != errant:
-                    changed.add(key)
-        return changed
+    def _with_other_errant_gtids(
+        self, replicas: Sequence[InstanceKey], linked: LinkedServers, old: Instance | None, source: Instance
+    ) -> Iterator[InstanceKey]:
+        """Yield the replicas whose errant transactions have changed because their source's GTID set has."""
+        if old is not None and old.executed_gtid_set == source.executed_gtid_set:
+            return
+        ancestors = frozenset.intersection(*(linked.places[key].ancestors for key in replicas))
+        if old is not None and differ_only_in(old.executed_gtid_set, source.executed_gtid_set, ancestors):
+            return
+        for key in replicas:
+            before = self._snapshot.instances.get(key)
+            if before is None or before.gtid_errant != errant_gtids_of(
+                self._known[key], linked.places[key], self._known
+            ):
+                yield key
 
     def _recompute_placements(self) -> _PlacementChanges:
         """Recompute the placement of all servers that are or were linked to a server whose state changed."""

@@ -9,9 +9,10 @@ from services.cluster_record.record import ClusterKind
 from services.model.classification import merge_classification
 from services.model.coordinates import NO_COORDINATES
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
-from services.model.instance_fields import FIELD_NAMES, with_fields
+from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
 from services.model.poll_reports import DeltaReport
+from services.model.progress import progress_fields
 from services.model.records.departure import NO_POSITION
 from services.model.server_runs import is_same_run
 
@@ -20,6 +21,12 @@ __all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge
 LOSSLESS_TIMEOUT_MS = 2**32 - 1
 """The semi-sync timeout in ms that counts as infinite. It is the documented maximum, about 49 days."""
 
+_NO_SOURCE_POSITIONS: dict[str, Any] = {
+    "read_coordinates": NO_COORDINATES,
+    "exec_coordinates": NO_COORDINATES,
+    "seconds_behind_master": None,
+    "replication_lag_seconds": None,
+}
 _REGISTERED = (
     "also_known_as",
     "promotion_rule",
@@ -62,13 +69,10 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
         master_uuid="",
         receiver_state=ThreadState.NO_THREAD,
         applier_state=ThreadState.NO_THREAD,
-        read_coordinates=NO_COORDINATES,
-        exec_coordinates=NO_COORDINATES,
         using_oracle_gtid=False,
         using_mariadb_gtid=False,
-        seconds_behind_master=None,
-        replication_lag_seconds=None,
         binlog_coordinates_stale_seconds=0.0,
+        **_NO_SOURCE_POSITIONS,
     )
     if failed is not None and failed.semi_sync_master_enabled:
         master = replace(
@@ -149,25 +153,24 @@ def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str
     began = now - seen.age_seconds
     if known.last_check_outcome is not CheckOutcome.OK:  # a delta implies that the outcome is unchanged
         return with_fields(known, {"checked_at": max(began, known.checked_at)})
-    changes = {FIELD_NAMES[number]: value for number, value in seen.changes}
-    at, unacknowledged = known.self_coordinates, known.semi_sync_master_no_tx
-    writes = changes.get("self_coordinates", at) != at
-    read = changes.get("read_coordinates", known.read_coordinates)
-    has_lapsed = changes.get("semi_sync_master_no_tx", unacknowledged) != unacknowledged
-    return with_fields(
-        known,
-        {
-            **changes,
-            **_timing_fields(known, seen.latency_seconds, began, utc),
-            "uptime_seconds": seen.uptime_seconds,
-            "is_refusing_connections": False,  # otherwise its state would have changed
-            "is_unlisted_new": False,
-            "binlog_coordinates_stale_seconds": 0.0 if writes else _accumulated_idle_seconds(known, began),
-            "received_at": _received_at(known, read, began),
-            "semi_sync_unbroken": known.semi_sync_unbroken and not has_lapsed,
-            "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
-        },
+    changes = _timing_fields(known, seen.latency_seconds, began, utc)
+    changes["uptime_seconds"], progress = seen.uptime_seconds, seen.progress
+    if progress is not None and progress.self_coordinates != known.self_coordinates:
+        changes["binlog_coordinates_stale_seconds"] = 0.0
+    else:
+        changes["binlog_coordinates_stale_seconds"] = _accumulated_idle_seconds(known, began)
+    if known.is_refusing_connections or known.is_unlisted_new:  # otherwise its state would have changed
+        changes |= {"is_refusing_connections": False, "is_unlisted_new": False}
+    if progress is not None:
+        changes |= progress_fields(known, progress)
+        if not known.master_key.hostname and progress.read_coordinates.log_file:  # see `as_promoted`
+            changes |= _NO_SOURCE_POSITIONS
+        if progress.semi_sync_master_no_tx != known.semi_sync_master_no_tx:
+            changes |= {"semi_sync_unbroken": False, "semi_sync_lapse_end": NO_POSITION}
+    changes["received_at"] = _received_at(
+        known, changes.get("read_coordinates", known.read_coordinates), began
     )
+    return with_fields(known, changes)
 
 
 def _timing_fields(known: Instance, latency_seconds: float, began: float, utc: str) -> dict[str, Any]:

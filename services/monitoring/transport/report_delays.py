@@ -6,7 +6,8 @@ Without that time, an old poll would look as if it had been made after a change 
 from __future__ import annotations
 
 import math
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from services.model.poll_reports import DeltaReport, FullReport, Report
 from services.monitoring.transport.report_exchange import Sent
@@ -50,6 +51,6 @@ def with_delay(reports: list[Sent], seconds: float) -> list[Sent]:
 
 def _aged(report: Report, seconds: float) -> Report:
     if isinstance(report, DeltaReport):
-        return report._replace(age_seconds=report.age_seconds + seconds)
+        return replace(report, age_seconds=report.age_seconds + seconds)
     seen = report.observation
     return FullReport(report.number, replace(seen, age_seconds=seen.age_seconds + seconds))

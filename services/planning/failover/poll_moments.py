@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 from functools import cache
+
+from msgspec.structs import replace
 
 from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
@@ -18,7 +19,7 @@ from services.model.holdings import empty_set_for
 from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
 
-__all__ = ["extrapolate_replicas"]
+__all__ = ["are_in_step", "extrapolate_replicas"]
 
 _Advancer = Callable[[Instance, "Instance | None", Sequence[Instance]], Instance]
 """Advances a replica, given its source (None if polled earlier) and the replicas that were polled later."""
@@ -46,6 +47,28 @@ def extrapolate_replicas(master: Instance, replicas: Sequence[Instance]) -> tupl
                 continue
         estimates.append(replica)
     return tuple(estimates)
+
+
+def are_in_step(master: Instance, replicas: Sequence[Instance]) -> bool:
+    """Return whether each replica has no lag, and has received all that any server had well before its poll.
+
+    `extrapolate_replicas` then estimates that they have everything, wherever their positions are.
+    """
+    seen = [(master.seen_at, master.self_coordinates)]
+    seen += [(replica.checked_at, replica.read_coordinates) for replica in replicas]
+    with contextlib.suppress(ValueError):  # positions that cannot be compared
+        for replica in replicas:
+            if not _is_receiving(replica) or not _has_no_lag(replica) or replica.replication_lag_seconds:
+                return False
+            since, own = replica.checked_at - _POLL_TOLERANCE_SECONDS, replica.read_coordinates
+            if any(at <= since and _is_after(position, own) for at, position in seen):
+                return False
+        return True
+    return False
+
+
+def _is_after(position: BinlogCoordinates, other: BinlogCoordinates) -> bool:
+    return position.log_pos > other.log_pos if position.log_file == other.log_file else other < position
 
 
 def _is_receiving(replica: Instance) -> bool:

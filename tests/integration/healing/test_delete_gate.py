@@ -191,7 +191,7 @@ def test_accept_loss_does_not_delete_the_last_copy_of_a_myisam_table(mysqld, is_
 def test_clone_is_refused_while_the_storage_engines_are_unknown(mysqld):
     with self_healing_cluster(mysqld, options=WITH_PERFORMANCE_SCHEMA) as cluster:
         master, donor, target = cluster.servers
-        master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
+        master.execute("REVOKE SHOW VIEW, REFERENCES ON *.* FROM orchestray")
         cluster.synchronise()
         for server in (donor, master):
             server.restart()

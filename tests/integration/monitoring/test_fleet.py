@@ -96,4 +96,5 @@ async def test_dead_responders_refuse_hang_or_drop_connections(fleet: Fleet) -> 
 async def test_busy_but_healthy_servers_cause_no_full_report_and_no_analysis(fleet: Fleet) -> None:
     counts = await count_work(fleet, 150)  # long enough for each binary log to rotate
     assert (counts["polls"], counts["full reports"], counts["cluster analyses"]) == (1500, 0, 0)
-    assert 0 < counts["bytes to Topology"] / counts["polls"] < 1000
+    assert counts["parsed replies"] <= 10, "each MariaDB server shows another oldest log once"
+    assert 0 < counts["bytes to Topology"] / counts["polls"] < 500

@@ -103,6 +103,7 @@ class ManyServers:
             readers={},
             topology=self.inventory.topology(self.now),
             changed_instances=self.inventory.changed_instances,
+            restated_instances=self.inventory.restated_instances,
             findings=findings,
             not_acted_upon={},
             configuration=self.configuration,

@@ -189,7 +189,7 @@ def test_refusals_count_only_between_two_polls_without_a_restart() -> None:
     refusing = poll(first, 8)
     assert refusing.is_refusing_connections
     assert not poll(refusing, 0).is_refusing_connections, "it was restarted"
-    same = DeltaReport(1, 1, 0.0, 0.0, 5, ())
+    same = DeltaReport(1, 1, 0.0, 0.0, 5, None)
     assert not merge_difference(refusing, same, now=9.0, utc="").is_refusing_connections
 
 

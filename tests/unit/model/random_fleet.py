@@ -87,7 +87,12 @@ class RandomFleet:
         """Poll a random server again, after it has written to its binary log."""
         if server := self.random_server():
             place = BinlogCoordinates("binlog.000002", int(self.now))
-            self.put(replace(server, checked_at=self.now, seen_at=self.now, self_coordinates=place))
+            polled = replace(server, checked_at=self.now, seen_at=self.now, self_coordinates=place)
+            if not server.seen_at:
+                self.put(polled)
+                return
+            self.known[server.key] = polled
+            self.live.progressed(server.key)
 
     def change_gtids_and_lag(self) -> None:
         if (server := self.random_server()) is None:

@@ -63,15 +63,16 @@ def test_after_an_error_everything_is_derived_again(monkeypatch: pytest.MonkeyPa
 def test_applying_a_difference_yields_the_later_topology(seed: int) -> None:
     fleet = RandomFleet(seed)
     shown = before = fleet.live.at(fleet.now)
-    number = fleet.live.instances.number
+    number, other_number = fleet.live.instances.number, fleet.live.restated.number
     for _ in range(60):
         for _ in range(fleet.rng.choice((1, 1, 3))):
             fleet.step()
         after = fleet.live.at(fleet.now)
-        found = difference(before, after, fleet.live.instances.since(number) or ())
+        restated = fleet.live.restated.since(other_number) or ()
+        found = difference(before, after, fleet.live.instances.since(number) or (), restated)
         shown = apply_difference(shown, pickle.loads(pickle.dumps(found)))
         assert_same_topology(shown, after)
-        before, number = after, fleet.live.instances.number
+        before, number, other_number = after, fleet.live.instances.number, fleet.live.restated.number
 
 
 @pytest.mark.parametrize("seed", range(10))

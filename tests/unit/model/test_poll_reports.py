@@ -13,10 +13,24 @@ from hypothesis import strategies as st
 from services.model.channel import Channel, ThreadState
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation
-from services.model.instance_fields import with_changed_fields, with_fields
+from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
-from services.model.poll_reports import ChangeLevel, DeltaReport, FullReport, Report
-from services.monitoring.transport.report_exchange import ReceivedReports, ReportReader, ReportSender
+from services.model.poll_reports import (
+    ChangeLevel,
+    DeltaReport,
+    FullReport,
+    QuietPoll,
+    Report,
+    shows_same_state,
+)
+from services.model.progress import progress_fields, progress_of
+from services.monitoring.transport.report_exchange import (
+    ReceivedReports,
+    ReportReader,
+    ReportSender,
+    decode_reports,
+    encode_reports,
+)
 
 A, B = InstanceKey("a", 1), InstanceKey("b", 2)
 KEYS = (A, B)
@@ -66,7 +80,7 @@ def without_times(observation: Observation) -> Observation:
 
 
 def pickled_copy(reports: list[tuple[InstanceKey, Report]]) -> Any:
-    return pickle.loads(pickle.dumps(reports))
+    return decode_reports(encode_reports(reports))
 
 
 def read_into(known: dict[InstanceKey, Observation], read: ReceivedReports) -> None:
@@ -75,7 +89,9 @@ def read_into(known: dict[InstanceKey, Observation], read: ReceivedReports) -> N
     for key, report in read.differences:
         instance = known[key].instance
         if instance is not None:
-            moved = with_changed_fields(instance, report.changes)
+            moved = with_fields(
+                instance, progress_fields(instance, report.progress) if report.progress else {}
+            )
             known[key] = replace(
                 known[key], instance=with_fields(moved, {"uptime_seconds": report.uptime_seconds})
             )
@@ -87,11 +103,18 @@ class Exchange:
     def __init__(self) -> None:
         self.sender, self.reader = ReportSender(), ReportReader()
         self.seen: dict[InstanceKey, Observation] = {}
+        self.bases: dict[InstanceKey, Observation] = {}
         self.known: dict[InstanceKey, Observation] = {}
 
     def observe(self, observation: Observation) -> None:
-        self.seen[observation.key] = observation
-        self.sender.add(observation, 0.0)
+        """Queue the poll, as a quiet one if a watcher could."""
+        self.seen[observation.key], new = observation, observation.instance
+        base = self.bases.get(observation.key)
+        if base and new and shows_same_state(base, observation) and new.uptime_seconds % 2:
+            self.sender.add(QuietPoll(base, progress_of(new), new.uptime_seconds, 0.0), 0.0)
+        else:
+            self.bases[observation.key] = observation
+            self.sender.add(observation, 0.0)
 
     def read(self, reports: Any) -> tuple[InstanceKey, ...]:
         read = self.reader.read(pickled_copy(reports))
@@ -163,7 +186,7 @@ def sent_after(first: Observation, second: Observation) -> tuple[ChangeLevel, Re
     sender.confirm_delivery(())
     level = sender.add(second, 10.0)
     ((key, report),) = sender.take(10.5)
-    read = reader.read([(key, report)])
+    read = reader.read(pickled_copy([(key, report)]))
     read_into(known, read)
     assert read.lacking == ()
     assert known == {first.key: without_times(second)}
@@ -176,25 +199,26 @@ EAST = Channel(name="east", receiver_state=ThreadState.RUNNING)
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "wanted", "number_of_changes"),
+    ("before", "after", "wanted", "has_progress"),
     [
-        ({"uptime_seconds": 5}, {"uptime_seconds": 9}, ChangeLevel.NOTHING, 0),
+        ({"uptime_seconds": 5}, {"uptime_seconds": 9}, ChangeLevel.NOTHING, False),
         ({"uptime_seconds": 9}, {"uptime_seconds": 5}, ChangeLevel.STATE, None),  # it was restarted
-        ({"executed_gtid_set": "u:1"}, {"executed_gtid_set": "u:1-2"}, ChangeLevel.MOVED, 1),
+        ({"executed_gtid_set": "u:1"}, {"executed_gtid_set": "u:1-2"}, ChangeLevel.MOVED, True),
+        ({}, {"replication_lag_seconds": 10**30}, ChangeLevel.MOVED, True),
+        ({"gtid_io_pos": "0-1-10"}, {"gtid_io_pos": "0-1-9"}, ChangeLevel.STATE, None),
         ({"read_only": True}, {"read_only": False}, ChangeLevel.STATE, None),
         ({"version": "9.6.0"}, {"version": "9.7.0", "executed_gtid_set": "u:1"}, ChangeLevel.STATE, None),
-        ({"channels": (EAST,)}, {"channels": (replace(EAST, gtid_io_pos="0-1-2"),)}, ChangeLevel.MOVED, 1),
+        ({"channels": (EAST,)}, {"channels": (replace(EAST, gtid_io_pos="0-1-2"),)}, ChangeLevel.MOVED, True),
         ({"channels": (EAST,)}, {"channels": (replace(EAST, last_io_errno=1236),)}, ChangeLevel.STATE, None),
         ({"channels": (EAST,)}, {"channels": (EAST, replace(EAST, name="west"))}, ChangeLevel.STATE, None),
     ],
 )
-def test_the_change_level_and_delta_size_reflect_the_changed_fields(
-    before: dict[str, Any], after: dict[str, Any], wanted: ChangeLevel, number_of_changes: int | None
+def test_the_change_level_and_the_kind_of_report_reflect_the_changed_fields(
+    before: dict[str, Any], after: dict[str, Any], wanted: ChangeLevel, has_progress: bool | None
 ) -> None:
     level, report = sent_after(polled(**before), polled(**after))
     assert level is wanted
-    changes = report.changes if isinstance(report, DeltaReport) else None
-    assert (None if changes is None else len(changes)) == number_of_changes
+    assert (report.progress is not None if isinstance(report, DeltaReport) else None) == has_progress
 
 
 def test_a_restart_is_detected_after_polls_that_changed_only_the_uptime() -> None:

@@ -10,7 +10,7 @@ UP = [(KEY, FullReport(1, Observation(key=KEY, outcome=CheckOutcome.OK)))]
 DOWN = [
     (KEY, FullReport(2, Observation(key=KEY, outcome=CheckOutcome.SILENT, error="timeout", age_seconds=0.5)))
 ]
-UNCHANGED = [(KEY, DeltaReport(2, 2, 0.5, 0.5, 0, ()))]
+UNCHANGED = [(KEY, DeltaReport(2, 2, 0.5, 0.5, 0, None))]
 
 
 def test_the_head_polls_a_server_for_as_long_as_its_worker_cannot():

@@ -61,7 +61,7 @@ def test_an_unreachable_replica_does_not_hold_back_the_finding_of_a_dead_master(
 
 
 def reported_age(delays, sent_at, now, host="worker"):
-    reports = [(key("a"), DeltaReport(1, 1, 0.0, 0.0, 0, ()))]
+    reports = [(key("a"), DeltaReport(1, 1, 0.0, 0.0, 0, None))]
     return with_delay(reports, delays.delay("probe", host, sent_at=sent_at, now=now))[0][1].age_seconds
 
 

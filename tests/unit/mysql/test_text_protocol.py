@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from services.mysql import text_protocol
+from services.mysql.reply_pattern import ReplyPattern
 from services.mysql.text_protocol import ErrorReply, MalformedError, ReplyReader, Result, query_packet
 from tests.unit.mysql.replies import Table, error_reply, reply
 
@@ -69,15 +69,17 @@ def test_incremental_parsing_of_similar_replies_equals_full_parsing(starts, chan
             assert [result.rows for result in known] == [result.rows for result in read(data)]
 
 
-def test_advancing_values_are_read_without_parsing_and_leave_earlier_rows_alone(monkeypatch):
-    def at(uptime):
-        return reply((("name", "value"), [("uptime", uptime), ("read_only", "ON")]))
+@given(_TEXTS, _TEXTS, _TEXTS, _TEXTS)
+def test_a_pattern_reads_the_values_in_its_gaps_and_rejects_any_other_change(moving, fixed, moved, other):
+    def at(uptime, read_only):
+        return reply((("name", "value"), [("uptime", uptime), ("read_only", read_only)]), None)
 
-    second = read(at("11"), known=read(at("10")))
-    monkeypatch.delattr(text_protocol, "_read_strings")
-    (third,) = read(at("12"), known=second)
-    assert [result.rows[0]["value"] for result in (*second, third)] == ["11", "12"]
-    assert third.rows[1] is second[0].rows[1]
+    pattern = ReplyPattern(read(at(moving, fixed)), lambda *row: ["value"] if row == (0, 0) else [])
+    assert pattern.read(at(moved, fixed)) == [moved if moved is None else moved.encode()]
+    assert (pattern.read(at(moved, other)) is None) == (other != fixed)
+    assert pattern.read(at(moved, fixed)[:-1]) is None
+    assert pattern.read(at(moved, fixed) + b"\0") is None
+    assert pattern.read(error_reply(1227, "denied")) is None
 
 
 VARIABLES: Table = ("name", "value"), [("uptime", "5"), ("read_only", "ON")]

@@ -11,6 +11,7 @@ import pytest
 from services.analysis import AnalysisCode
 from services.changes.reasons import NoRecoveryReason
 from services.config import Settings, from_mapping
+from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, AnalysisEntry, Recovery
@@ -246,3 +247,33 @@ async def test_an_outlook_is_cached_until_the_cluster_or_settings_change_or_it_e
     assert len(simulations) == 4
     assert decided is not None
     assert isinstance(decided.decided, FailoverPlan)
+
+
+def in_step(position=4, lag=0, behind=0, **facts):
+    at = BinlogCoordinates("binlog.000001", position)
+    progress = {"seconds_behind_master": lag, "read_coordinates": replace(at, log_pos=position - behind)}
+    polled_later = {"checked_at": SEEN["checked_at"] + 2, "seen_at": SEEN["seen_at"] + 2}
+    return snapshot(
+        replace(master(**SEEN, **LOSSLESS), self_coordinates=at),
+        replace(acknowledging("a", **RUNNING), **{**progress, **polled_later, **facts}),
+    )
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_kept"),
+    [
+        ({}, True),
+        ({"lag": 1}, False),
+        ({"behind": 10}, False),
+        ({"gtid_purged": "u:1"}, False),
+        ({"gtid_binlog_state": "0-77-1"}, False),
+        ({"promotion_rule": "must_not"}, False),
+    ],
+)
+async def test_a_decision_is_kept_while_the_replicas_are_in_step(monkeypatch, changes, is_kept):
+    outlooks, config, clock = OutlookCache(shows_positions=False), settings(), [0.0]
+    monkeypatch.setattr(outlooks_module.time, "monotonic", lambda: clock[0])
+    (first,) = await outlooks.predict_all(in_step(), config)
+    clock[0] += 31.0
+    (second,) = await outlooks.predict_all(in_step(position=900, **changes), config)
+    assert (second is first) is is_kept

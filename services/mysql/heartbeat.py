@@ -1,4 +1,4 @@
-"""The heartbeat query for servers that have the semi-sync source plugin.
+"""The heartbeat: a ping, or a query for servers that have the semi-sync source plugin.
 
 A failover relies on the master's last known semi-sync settings and client count, so a change must be detected
 within one heartbeat rather than one poll interval.
@@ -11,11 +11,14 @@ from collections.abc import Sequence
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Connection, Row
-from services.mysql.text_protocol import Result
+from services.mysql.quiet_watch import QuietCommand
+from services.mysql.reply_pattern import ReplyPattern
+from services.mysql.text_protocol import PING, Result, query_packet
 
-__all__ = ["AcknowledgementWatch", "SemiSyncHeartbeat", "has_semi_sync_changed", "heartbeat_query"]
+__all__ = ["AcknowledgementWatch", "Heartbeat", "has_semi_sync_changed", "heartbeat_query"]
 
 _POLLED_BEATS = range(1, 12)
+_COMMIT_COUNTERS = ("wait_sessions", "yes_tx")
 
 
 def heartbeat_query(known: Instance, *, counts_commits: bool = False) -> str:
@@ -51,29 +54,61 @@ class AcknowledgementWatch:
         )
         return self._beats in _POLLED_BEATS
 
+    def has_progress(self, waiting: int, acknowledged: int) -> bool:
+        """Like `has_new_stall`, but note the counters only if they show no stall."""
+        if waiting and acknowledged == self._acknowledged:
+            return False
+        self._acknowledged, self._beats = acknowledged, 0
+        return True
 
-class SemiSyncHeartbeat:
-    """The heartbeats on one connection. A reply is compared with a poll only if either of them is new."""
+
+class Heartbeat:
+    """The heartbeats on one connection. ``known`` is the last poll, or None if a plain ping must do."""
 
     def __init__(self, *, counts_commits: bool) -> None:
         self._counts_commits = counts_commits
         self._acknowledgements = AcknowledgementWatch()
-        self._known: Instance | None = None
         self._query = ""
         self._results: list[Result] = []
-        self._differs: bool | None = None
 
-    async def has_changed(self, connection: Connection, known: Instance, *, timeout: float) -> bool:
+    def _query_for(self, known: Instance | None) -> str:
+        return "" if known is None else heartbeat_query(known, counts_commits=self._counts_commits)
+
+    async def has_changed(self, connection: Connection, known: Instance | None, *, timeout: float) -> bool:
         """Return whether semi-sync differs from the poll ``known``, or commits have begun to wait."""
-        if known is not self._known:
-            self._known, self._differs = known, None
-            self._query = heartbeat_query(known, counts_commits=self._counts_commits)
-        before = self._results
-        self._results = await connection.query_texts(self._query, timeout=timeout, known=before)
+        self._query = self._query_for(known)
+        if known is None:
+            self._results = await connection.ping(timeout=timeout)
+            return False
+        self._results = await connection.query_texts(self._query, timeout=timeout, known=self._results)
         results = [result.rows for result in self._results]
-        if self._differs is None or self._results != before:
-            self._differs = has_semi_sync_changed(known, results)
-        return (self._counts_commits and self._acknowledgements.has_new_stall(results)) or self._differs
+        has_stall = self._counts_commits and self._acknowledgements.has_new_stall(results)
+        return has_stall or has_semi_sync_changed(known, results)
+
+    def quiet_command(self, known: Instance | None) -> QuietCommand:
+        """Return the next heartbeat. It accepts a reply like the last one, if that agrees with ``known``."""
+        query, results = self._query_for(known), [result.rows for result in self._results]
+        packet = query_packet(query) if query else PING
+        if not results or query != self._query or (known and has_semi_sync_changed(known, results)):
+            return QuietCommand(packet, b"", lambda *_: False)
+
+        def counter_of(result: int, row: int) -> str:
+            name = str(results[result][row].get("Variable_name"))
+            return next((suffix for suffix in _COMMIT_COUNTERS if name.endswith(suffix)), "")
+
+        pattern = ReplyPattern(self._results, lambda *row: ("Value",) if counter_of(*row) else ())
+        counters = [counter_of(result, row) for result, row, _ in pattern.cells]
+
+        def accept(reply: bytes, _began: float) -> bool:
+            values = pattern.read(reply)
+            if not values:
+                return values is not None
+            named = dict(zip(counters, values, strict=True))
+            return self._acknowledgements.has_progress(
+                *(int(named.get(name) or 0) for name in _COMMIT_COUNTERS)
+            )
+
+        return QuietCommand(packet, pattern.end, accept)
 
 
 def _get_counter(results: Sequence[Sequence[Row]], suffix: str) -> int | None:

@@ -1,0 +1,254 @@
+"""The quiet path and the full one give the same results for the same replies, recorded from busy servers."""
+
+import itertools
+import pickle
+import threading
+import time
+from contextlib import contextmanager
+
+from msgspec.structs import asdict, replace
+
+from actors.gateway.push import apply_push
+from actors.topology.pushes import PushBuilder, State
+from api.wire.instances import instance_to_wire
+from scripts.benchmarks.responders.packets import NULL, framed, length, packets
+from services.config import from_mapping
+from services.model.instance import CheckOutcome, Observation
+from services.monitoring.inventory import Inventory
+from services.monitoring.transport.report_exchange import ReportSender, decode_reports, encode_reports
+from services.mysql.commit_look import CommitSampler
+from services.mysql.connection import Connection, Login
+from services.mysql.poll import HELLO, PolledServer
+from services.mysql.quiet_polls import quiet_poll_command
+from services.mysql.text_protocol import ReplyReader
+from services.policies.polling import inventory_policy
+from tests.support.waiting import wait_until_async
+
+CONFIGURATION = from_mapping({"BackendDB": "sqlite", "SQLite3DataFile": "unused"})
+OPPOSITES = {"Yes": "No", "No": "Yes", "ON": "OFF", "OFF": "ON", "0": "1", "1": "0"}
+
+
+class Recording:
+    """Gives both paths the same reply to each statement of a round. A round can be played again, altered."""
+
+    def __init__(self, connection):
+        self.replies, self.regular, self._query = {}, "", connection.query_texts
+        self._uptimes = itertools.count(1000)
+
+    async def reply(self, sql):
+        if sql not in self.replies:
+            results = await self._query(sql, timeout=20)
+            self.replies[sql] = b"".join(result.head + result.body for result in results)
+        return self.replies[sql]
+
+    async def query_texts(self, sql, *, timeout, known=()):
+        return ReplyReader(known).feed(await self.reply(sql))
+
+    def play(self, reply, changes=None):
+        """Begin a round with this regular reply, in which the cells that `cells_of` names are changed."""
+        changes = {"Uptime": str(next(self._uptimes)), **(changes or {})}
+        payloads = []
+        for number, result in enumerate(ReplyReader().feed(reply)):
+            payloads += packets(result.head)[0]
+            for place, row in enumerate(result.rows):
+                values = (changes.get(name_of(number, place, row, column), row[column]) for column in row)
+                payloads.append(b"".join(map(encoded, values)))
+            payloads.append(packets(result.body)[0][-1])
+        self.replies[self.regular] = framed(payloads, 1)
+
+
+def encoded(value):
+    return bytes([NULL]) if value is None else length(len(value.encode())) + value.encode()
+
+
+def name_of(result, place, row, column):
+    return row["Variable_name"] if column == "Value" else f"{result}.{place}.{column}"
+
+
+def cells_of(reply):
+    return {
+        name_of(number, place, row, column): value
+        for number, result in enumerate(ReplyReader().feed(reply))
+        for place, row in enumerate(result.rows)
+        for column, value in row.items()
+        if column != "Variable_name"
+    }
+
+
+class Path:
+    """A probe, Topology and a gateway. The full path parses each reply, and sends each poll in full."""
+
+    def __init__(self, servers, recordings, *, is_quiet):
+        self.servers, self.recordings, self.is_quiet = servers, recordings, is_quiet
+        self.inventory, self.sender = Inventory(inventory_policy(CONFIGURATION.settings)), ReportSender()
+        self.pushes, self.shown = PushBuilder("run", itertools.count(1), self.state), None
+        self.commands, self.commits, self.now = {}, CommitSampler(), 100.0
+        self.was_quiet = {}
+        for key in servers:
+            self.inventory.add(key, self.now)
+
+    async def poll(self):
+        self.now += 5
+        self.sender = self.sender if self.is_quiet else ReportSender()
+        for key, server in self.servers.items():
+            recording, command = self.recordings[key], self.commands.get(key)
+            self.was_quiet[key] = bool(command) and command.accept(
+                await recording.reply(command.packet[5:].decode()), time.monotonic()
+            )
+            if not self.was_quiet[key]:
+                instance = await server.poll(timeout=20, was_sent=bool(command))
+                seen = Observation(key=key, outcome=CheckOutcome.OK, partial_success=True, instance=instance)
+                self.sender.add(seen, self.now)
+                if self.is_quiet:
+                    self.commands[key] = quiet_poll_command(server, seen, self.commits, None, self.report)
+        reports = decode_reports(encode_reports(self.sender.take(self.now)))
+        self.sender.confirm_delivery(self.inventory.read(reports, now=self.now, utc=str(self.now))[1])
+        push = pickle.loads(pickle.dumps(self.pushes.next()))
+        self.shown = apply_push(push, self.shown)
+        self.pushes.confirm(push.number)
+
+    def report(self, poll):
+        self.sender.add(replace(poll, latency_seconds=0.0), self.now)
+
+    def state(self):
+        inventory = self.inventory
+        return State(
+            findings=inventory.findings(self.now),
+            topology=inventory.topology(self.now),
+            changed_instances=inventory.changed_instances,
+            restated_instances=inventory.restated_instances,
+            not_acted_upon={},
+            configuration=CONFIGURATION,
+            recoveries_enabled=True,
+            store_error="",
+            warnings=(),
+            readers={},
+        )
+
+    def results(self):
+        assert self.shown.topology.instances == self.inventory.last_topology.instances
+        found = {"findings": self.shown.analysis}
+        for key, instance in self.shown.topology.instances.items():
+            values = asdict(instance) | instance_to_wire(instance, self.now)
+            found |= {f"{key} {name}": value for name, value in values.items()}
+        return found
+
+
+class Paths:
+    async def connect(self, topology):
+        account, self.recordings, sides = topology.accounts.orchestray, {}, ({}, {})
+        for key in (server.key for server in topology.servers):
+            login = Login(account.user, account.password)
+            connection = await Connection.open(key, login, timeout=20)
+            ((hello,),) = await connection.query(HELLO, timeout=20)
+            self.recordings[key] = Recording(connection)
+            connection.query_texts = self.recordings[key].query_texts
+            for side in sides:
+                side[key] = PolledServer(connection, hello)
+        self.quiet = Path(sides[0], self.recordings, is_quiet=True)
+        self.full = Path(sides[1], self.recordings, is_quiet=False)
+
+    async def poll(self, what="a recorded reply"):
+        await self.quiet.poll()
+        await self.full.poll()
+        quiet, full = self.quiet.results(), self.full.results()
+        assert not {name: (quiet[name], full[name]) for name in full if quiet[name] != full[name]}, what
+
+    async def record(self):
+        """Poll the real servers, and return each one's reply if a quiet poll was sent."""
+        for key, recording in self.recordings.items():
+            recording.replies.clear()
+            if command := self.quiet.commands.get(key):
+                recording.regular = command.packet[5:].decode()
+        await self.poll()
+        return {key: recording.replies.get(recording.regular) for key, recording in self.recordings.items()}
+
+
+@contextmanager
+def writing(master):
+    master.execute("CREATE DATABASE busy", "CREATE TABLE busy.t (id INT PRIMARY KEY AUTO_INCREMENT)")
+    stop = threading.Event()
+
+    def write():
+        with master.root() as connection, connection.cursor() as cursor:
+            while not stop.wait(0.002):
+                cursor.execute("INSERT INTO busy.t VALUES ()")
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join(20)
+
+
+async def next_write(master):
+    before = master.query("SELECT MAX(id) AS id FROM busy.t")
+    await wait_until_async(lambda: master.query("SELECT MAX(id) AS id FROM busy.t") != before, 20, "a write")
+
+
+def other_value(value):
+    if value is None:
+        return "7"
+    return OPPOSITES.get(value) or (str(int(value) * 10 + 1) if value.isdigit() else f"{value}7")
+
+
+async def test_both_paths_agree_on_busy_servers_and_on_a_change_of_each_value(make_each_topology):
+    topology, paths = make_each_topology(replicas=1, semi_sync="lossless"), Paths()
+    master, replica = (server.key for server in topology.servers)
+    await paths.connect(topology)
+    try:
+        rounds, quiet_polls = [], 0
+        with writing(topology.master):
+            for number in range(40):
+                if number == 20:
+                    topology.master.execute("FLUSH LOCAL BINARY LOGS")
+                await next_write(topology.master)
+                rounds.append(await paths.record())
+                quiet_polls += sum(paths.quiet.was_quiet.values())
+        assert quiet_polls >= 60, "of 80, although positions, state texts and the log file have changed"
+        cells = {key: cells_of(rounds[-1][key]) for key in (master, replica)}
+
+        def named(key, *endings):
+            return next(name for name in cells[key] if name.endswith(endings))
+
+        position, positions = named(master, ".Position"), itertools.count(10**6)
+
+        async def play(key, changes):
+            for other, recording in paths.recordings.items():
+                writes = {position: str(next(positions))} if other == master else {}
+                recording.play(rounds[-1][other], writes | changes if other == key else writes)
+            await paths.poll(changes)
+            return paths.quiet.was_quiet[key]
+
+        async def is_quiet_with(key, changes):
+            for _ in range(5):
+                if await play(key, {}):
+                    return await play(key, changes)
+            raise AssertionError(f"{key} does not become quiet again before {changes}")
+
+        absorbed = [
+            name
+            for key in cells
+            for name, value in cells[key].items()
+            if await is_quiet_with(key, {name: other_value(value)})
+        ]
+        assert 15 < len(absorbed) < len(cells[replica])
+        lag = named(replica, "Seconds_Behind_Source", "Seconds_Behind_Master")
+        gtids = named(replica, ".gtid_executed", ".gtid_binlog_state")
+        server = paths.full.shown.topology.instances[replica]
+        own = f"9-{server.server_id}-1" if server.is_mariadb else f"\n{server.server_uuid}:1"
+        for changes in ({lag: "11"}, {lag: None}, {gtids: f"{cells[replica][gtids]},{own}"}, {gtids: ""}):
+            await is_quiet_with(replica, changes)
+        await is_quiet_with(replica, {lag: "600"})
+        assert paths.quiet.shown.topology.instances[replica].problems == ("replication_lag",)
+        await is_quiet_with(master, {position: "4"})
+        state = named(replica, "SQL_Running_State")
+        assert not await is_quiet_with(replica, {state: "Waiting for disk space"})
+        assert not await is_quiet_with(replica, {"Uptime": "1"}), "a restart"
+        assert await is_quiet_with(master, {position: str(10**7)})
+        assert not await play(master, {position: str(10**7)}), "its commits may be waiting"
+    finally:
+        for polled in paths.quiet.servers.values():
+            await polled.connection.close()

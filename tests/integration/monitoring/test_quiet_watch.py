@@ -1,0 +1,99 @@
+"""A watcher of a quiet server keeps its intervals, and notices changes and failures as soon as any other."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+from services.model.instance import CheckOutcome
+from services.mysql.connection import Login
+from services.mysql.pacer import Pacer
+from services.mysql.watcher import Watcher, WatchPolicy
+from tests.support.waiting import wait_until_async
+
+POLICY = WatchPolicy(poll=0.05, heartbeat=20.0, connect_timeout=20.0, read_timeout=20.0)
+
+
+class Watched:
+    def __init__(self, key, login, policy, pacer=None):
+        self.full, self.quiet = [], []
+        self.watcher = Watcher(
+            key, login, policy, self.full.append, pacer=pacer, report_quiet=self.quiet.append
+        )
+
+    async def more_quiet_polls(self, number=3):
+        wanted = len(self.quiet) + number
+        await wait_until_async(
+            lambda: len(self.quiet) >= wanted, 30, lambda: f"quiet polls: {self.full[-2:]}"
+        )
+
+    async def report(self, condition, seconds=20):
+        return await wait_until_async(lambda: condition(self.full[-1]) and self.full[-1], seconds, "a report")
+
+
+@asynccontextmanager
+async def watching(topology, key, policy=POLICY, pacer=None):
+    account = topology.accounts.orchestray
+    watched = Watched(key, Login(account.user, account.password), policy, pacer)
+    watched.watcher.start()
+    try:
+        await watched.more_quiet_polls()
+        yield watched
+    finally:
+        await watched.watcher.stop()
+
+
+async def test_a_replica_is_quiet_until_its_state_changes_or_a_check_is_requested(make_each_topology):
+    topology = make_each_topology(replicas=1)
+    (replica,) = topology.replicas
+    async with watching(topology, replica.key) as watched:
+        before, reports = watched.quiet[-1].progress, len(watched.full)
+        topology.master.execute("CREATE DATABASE moving")
+        await wait_until_async(
+            lambda: watched.quiet[-1].progress.exec_coordinates > before.exec_coordinates, 20, "progress"
+        )
+        assert len(watched.full) <= reports + 1
+        watched.watcher.check_now()
+        await watched.report(lambda seen: seen.is_awaited)
+        await watched.more_quiet_polls()
+        replica.execute("STOP REPLICA SQL_THREAD")
+        await watched.report(lambda seen: not seen.instance.replication_running)
+        await watched.more_quiet_polls()
+        assert not watched.quiet[-1].base.instance.replication_running
+        assert {seen.outcome for seen in watched.full} == {CheckOutcome.OK}
+
+
+async def test_heartbeats_of_a_quiet_master_notice_a_change_of_semi_sync_and_a_hang(make_each_topology):
+    topology = make_each_topology(replicas=1, semi_sync="lossless")
+    account, master = topology.accounts.orchestray, topology.master
+    policy = WatchPolicy(poll=3.0, heartbeat=0.3, connect_timeout=20.0, read_timeout=20.0)
+    watched = Watched(master.key, Login(account.user, account.password), policy)
+    watched.watcher.start()
+    try:
+        await watched.more_quiet_polls(1)
+        names, polls = watched.full[-1].instance.semi_sync_source_names, len(watched.quiet)
+        master.execute(f"SET GLOBAL {names.timeout} = 12345")
+        await watched.report(lambda seen: seen.instance.semi_sync_master_timeout_ms == 12345)
+        assert len(watched.quiet) == polls
+        assert watched.full[-1].is_awaited, "a heartbeat asked for that poll"
+        await watched.more_quiet_polls(1)
+        master.pause()
+        try:
+            failure = await watched.report(lambda seen: seen.outcome.is_timeout, 2.5)
+        finally:
+            master.resume()
+        assert failure.silent_seconds < 2.5
+    finally:
+        await watched.watcher.stop()
+
+
+async def test_a_quiet_watch_waits_for_the_pacer(make_mariadb_topology):
+    topology, pacer = make_mariadb_topology(replicas=1), Pacer()
+    pacer.set_demand(1, POLICY.poll)
+    async with watching(topology, topology.replicas[0].key, pacer=pacer) as watched:
+        pacer.hold(0.0)
+        pacer.adjust(1.0, 1.0)
+        await asyncio.sleep(4 * POLICY.poll)
+        polls = len(watched.quiet) + len(watched.full)
+        await asyncio.sleep(4 * POLICY.poll)
+        assert len(watched.quiet) + len(watched.full) <= polls + 1, "only after its longest turn"
+        pacer.release(1.0)
+        await watched.more_quiet_polls(1)
