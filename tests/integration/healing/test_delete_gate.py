@@ -65,7 +65,7 @@ def test_each_master_in_turn_is_rebuilt_without_show_view(server_binary, tmp_pat
     with self_healing_cluster(
         server_binary, options={} if server_binary.flavour.name == "mariadb" else WITH_PERFORMANCE_SCHEMA
     ) as cluster:
-        cluster.topology.master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
+        cluster.topology.master.execute("REVOKE SHOW VIEW, REFERENCES ON *.* FROM orchestray")
         cluster.start_node(SavedTransactionsDirectory=str(tmp_path)).wait_settled()
         cluster.write()
         for number in range(1, 5):
@@ -138,7 +138,7 @@ def test_clone_does_not_empty_a_myisam_table_without_accept_loss(mysqld, sees_ta
         cluster.topology.master.execute(
             "CREATE TABLE app.legacy (id INT) ENGINE = MyISAM",
             "INSERT INTO app.legacy VALUES (1)",
-            "DO 1" if sees_tables else "REVOKE SHOW VIEW ON *.* FROM orchestray",
+            "DO 1" if sees_tables else "REVOKE SHOW VIEW, REFERENCES ON *.* FROM orchestray",
         )
         cluster.start_node().wait_settled()
         old, new = fail_over(cluster)
@@ -357,7 +357,7 @@ def test_a_relay_log_is_saved_before_it_is_discarded(mysqld, tmp_path):
 def test_health_warns_about_a_missing_grant_that_a_rebuild_will_need(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master = cluster.topology.master
-        master.execute("REVOKE SHOW VIEW ON *.* FROM orchestray")
+        master.execute("REVOKE SHOW VIEW, REFERENCES ON *.* FROM orchestray")
         cluster.synchronise()
         cluster.start_node()
         cluster.until(lambda: "GRANT SHOW VIEW ON *.*" in str(cluster.node.api("health")["Warnings"]))
