@@ -37,14 +37,15 @@ class Alarm:
         if self.rings or seconds <= 0:
             return
         loop = asyncio.get_running_loop()
-        self._waiter = loop.create_future()
-        timer = call_later(loop, seconds, _wake, self._waiter) if seconds < math.inf else None
+        waiter = self._waiter = loop.create_future()
+        timer = call_later(loop, seconds, _wake, waiter) if seconds < math.inf else None
         try:
-            await self._waiter
+            await waiter
         finally:
             if timer is not None:
                 timer.cancel()
-            self._waiter = None
+            if self._waiter is waiter:  # a cancelled wait can end after the next one has begun
+                self._waiter = None
 
 
 class ReplyTimeout:

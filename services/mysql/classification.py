@@ -182,6 +182,11 @@ class Classifier:
             f"{_KEYS[name]} failed: {reason}" for name, reason in self._errors.items() if name in _KEYS
         )
 
+    @property
+    def state(self) -> tuple[object, ...]:
+        """Return all that the queries contribute to a poll, except the lag."""
+        return *self._detected.items(), *self._errors.items()
+
     def applied(self, instance: Instance) -> Instance:
         results = dict(self._detected)
         if self._has_lag:

@@ -83,12 +83,13 @@ class PolledServer:
         self._answers: dict[Topic, list[Row]] = {}
         self._last: tuple[dict[Topic, list[Row]], Instance] | None = None
         self._refusals: dict[Topic, str] = {}  # failed queries, retried only once a minute
-        self._last_full_poll_at = float("-inf")
+        self.everything_polled_at = float("-inf")
+        """When the last poll that included the infrequent queries began."""
         self._worker_errors = WorkerErrors()
         self._heartbeat = Heartbeat(counts_commits=policy.watches_acknowledgements)
         self._backlog = GroupBacklog()
         self._batch: tuple[Sequence[PollQuery], list[Result]] = (), []  # the last round trip
-        self._progress: tuple[tuple[PollQuery, ...], ProgressReader] | None = None
+        self._progress: dict[bool, tuple[tuple[PollQuery, ...], ProgressReader]] = {}  # by `everything`
         self._readers: list[str] = []
         self._readers_changed = True
         """Whether the replica counts just changed. A new replica's dump thread may show up a poll later."""
@@ -109,14 +110,16 @@ class PolledServer:
             raise
         return cls(connection, rows[0][0], policy)
 
-    async def poll(self, *, timeout: float, with_settings: bool = False, was_sent: bool = False) -> Instance:
+    async def poll(
+        self, *, timeout: float, with_settings: bool = False, sent_at: float | None = None
+    ) -> Instance:
         """Poll the server in one batch of queries, including the infrequent queries once a minute.
 
-        ``with_settings`` reads the settings that matter to a master even if they are not due. ``was_sent``
-        continues a `quiet_poll`. Raises PartialPollError, LostError or ConnectError.
+        ``with_settings`` reads the settings that matter to a master even if they are not due. ``sent_at``
+        continues the `quiet_poll` of that time. Raises PartialPollError, LostError or ConnectError.
         """
-        began = time.monotonic()
-        everything = began >= self.everything_due_at and not was_sent
+        began = time.monotonic() if sent_at is None else sent_at
+        everything = self.is_everything_due(began)
         with_readers = everything or self._readers_changed
         due = self._queries if everything else self._regular_queries(with_settings=with_settings)
         # On MariaDB the events query needs an on-disk temporary table, so it runs only when necessary.
@@ -141,7 +144,7 @@ class PolledServer:
             )
         await self._update_special_topics(timeout)
         if everything:
-            self._last_full_poll_at = began
+            self.everything_polled_at = began
         self.complaint = "; ".join(why for topic, why in self._refusals.items() if self._is_reported(topic))
         instance = instance_from_poll(self.connection.key, self._answers, self._policy, self._last)
         if self._last is None:
@@ -149,19 +152,20 @@ class PolledServer:
             instance = with_fields(
                 instance, {"ip_address": address, "is_polled_over_tls": self.connection.uses_tls}
             )
-        if self._progress is not None and self._last is not None:
-            is_same = self._progress[1].suits(instance) and differs_only_in_progress(self._last[1], instance)
-            self._progress = self._progress if is_same else None
+        if self._progress and self._last is not None:
+            is_same = differs_only_in_progress(self._last[1], instance)
+            self._progress = {
+                kind: kept for kind, kept in self._progress.items() if is_same and kept[1].suits(instance)
+            }
         self._last = self._answers.copy(), instance
         if not instance.is_group_member:
             return instance
         galera = named_values(self._answers.get(Topic.GALERA_STATUS, ()))
         return self._backlog.apply(instance, began, self._answers.get(Topic.GROUP_BACKLOG, ()), galera)
 
-    @property
-    def everything_due_at(self) -> float:
-        """Return the monotonic time from which a poll includes the infrequent queries."""
-        return self._last_full_poll_at + RARE_SECONDS
+    def is_everything_due(self, now: float) -> bool:
+        """Return whether a poll at this monotonic time includes the infrequent queries."""
+        return now - self.everything_polled_at >= RARE_SECONDS
 
     @property
     def last_reply(self) -> bytes:
@@ -173,24 +177,25 @@ class PolledServer:
         due = regular_queries(self._queries, self._readers_changed, self._watches_events, with_settings)
         return tuple(query for query in due if query.topic not in self._refusals) if self._refusals else due
 
-    def quiet_poll(self) -> tuple[bytes, ProgressReader] | None:
-        """Return the packet of the next regular poll and a reader of its reply. Call it right after `poll`.
+    def quiet_poll(self, *, everything: bool = False) -> tuple[bytes, ProgressReader] | None:
+        """Return the packet of a further poll and a reader of its reply. Call it right after `poll`.
 
         Return None if no such reply is known for the server's state, or if it needs several round trips.
         """
+        if everything and (self._refusals or self.dialect.mariadb):  # MariaDB then lists all its sessions
+            return None
         if self._last is None or not has_plain_progress(instance := self._last[1]):
             return None
         has_worker_error = self._answers[Topic.CHANNELS] is not self._results[Topic.CHANNELS][0].rows
         if has_worker_error or (self.dialect.mariadb and self._readers_changed):
             return None
-        due = self._regular_queries()
+        due = self._queries if everything else self._regular_queries()
         if self.dialect.mariadb and not self._policy.watches_events and due != _without_events(due):
             return None
         if tuple(self._batch[0]) == due:
-            self._progress = due, ProgressReader(due, self._batch[1], instance)
-        if self._progress is None or self._progress[0] != due:
-            return None
-        return _packet_of(due), self._progress[1]
+            self._progress[everything] = due, ProgressReader(due, self._batch[1], instance)
+        queries, reader = self._progress.get(everything, ((), None))
+        return (_packet_of(due), reader) if reader is not None and queries == due else None
 
     async def _update_special_topics(self, timeout: float) -> None:
         """Add the queries that only group members and masters with an external source need."""

@@ -26,7 +26,7 @@ _UNUSED = (
     "Relay_Log_Space", "Executed_Gtid_Set", "Gtid_Replica_Pos", "Executed_log_entries", "Replica_SQL_State",
     "Replica_received_heartbeats", "Replica_DDL_Groups", "Replica_Transactional_Groups",
     "Replica_Non_Transactional_Groups", "SQL_Remaining_Delay", "Source_last_event_time",
-    "Replica_last_event_time", "Source_Replica_time_diff",
+    "Replica_last_event_time", "Source_Replica_time_diff", "server_time",
 )  # fmt: skip
 _CHANGING = frozenset({*_READ, *_UNUSED})
 """The columns that change in normal operation, by their MySQL 8.4 names."""
@@ -54,7 +54,7 @@ class ProgressReader:
         def gaps(result: int, row: int) -> Collection[str]:
             if topics[result] is Topic.STATUS:
                 return ("Value",) if _is_counter(results[result].rows[row], is_source=is_source) else ()
-            if topics[result] in (Topic.VARIABLES, Topic.CHANNELS, Topic.LOG):
+            if topics[result] in (Topic.VARIABLES, Topic.CHANNELS, Topic.LOG, Topic.SETTINGS):
                 return {name for name in results[result].names if modern_column_name(name) in _CHANGING}
             return ()
 

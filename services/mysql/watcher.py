@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 
 import structlog
@@ -36,8 +37,8 @@ from services.mysql.lane import Lane
 from services.mysql.last_addresses import LastAddress, remember_address, remember_server
 from services.mysql.pacer import Pacer, Rank
 from services.mysql.poll import PartialPollError, PolledServer
-from services.mysql.quiet_polls import quiet_poll_command
-from services.mysql.quiet_watch import QuietWatch, SentCommand
+from services.mysql.quiet_polls import QuietPolls
+from services.mysql.quiet_watch import QuietHooks, QuietWatch, SentCommand
 from services.mysql.server_identity import ReportedNameVerifier
 from services.mysql.server_socket import speaks_http
 from services.mysql.watch_policy import DEAD_AT_ONCE, WatchPolicy
@@ -59,6 +60,9 @@ _FULL_AFTER_SECONDS = 1.0
 """The maximum delay between a burst of light checks and the next full check."""
 
 _STUCK_REPORT_SECONDS = 1.0
+
+_QUIET_SECONDS_MAX = 600.0
+"""A quiet poll does not repeat the verification of a self-reported name, which is due at this interval."""
 
 _REGRANT_SECONDS = 15.0
 """The lifetime of a connection that lacks privileges: a global GRANT applies only to new connections."""
@@ -207,7 +211,10 @@ class Watcher:
             pause = min(self._interval(), _FULL_AFTER_SECONDS) if self._light else self._interval()
             is_routine, self._light = not (self._light or self._fast_reconnect), False
             if is_routine and polled is not None:
-                sent, pause = await self._watch_quietly(polled, pause)
+                try:
+                    sent, pause = await self._watch_quietly(polled, pause)
+                except Exception:  # a bug must not stop the monitoring
+                    _log.exception("quiet polls failed", instance=str(self.key))
                 if sent is not None:
                     continue
             await self._wait_for_next_poll(pause)
@@ -267,31 +274,23 @@ class Watcher:
 
     async def _watch_quietly(self, polled: Observation, pause: float) -> tuple[SentCommand | None, float]:
         """Return the poll that is in flight when the quiet period ends, or the time until the next poll."""
-        server, poll_at = self._server, time.monotonic() + pause
-        if server is None:
+        server, classifier = self._server, self._classifier if self._policy.queries else None
+        if server is None or polled.instance is None:
             return None, pause
-        classifier = self._classifier if self._policy.queries else None
-        poll = quiet_poll_command(server, polled, self._commits, classifier, self._report_quiet)
-        if poll is None:
+        until = min(time.monotonic() + _QUIET_SECONDS_MAX, server.connection.expiry(self._lifetime))
+        polls = QuietPolls(server, polled, self._commits, classifier, self._report_quiet, until=until)
+        if not polls.are_possible:
             return None, pause
-        until = min(server.everything_due_at, server.connection.expiry(self._lifetime))
-        while not self._wake.rings:
-            server.connection.watch(self._on_closed_by_server)
-            quiet = QuietWatch(
-                server.connection.exchange,
-                poll,
-                server.quiet_heartbeat() if self._has_replicas else None,
-                policy=self._policy,
-                pacer=self._pacer,
-                rank=self._rank,
-                alarm=self._wake,
-                until=until,
-            )
-            sent = await quiet.run(poll_at, self._contact_at or 0.0)
-            self._contact_at, poll_at = max(self._contact_at or 0.0, quiet.contact_at), quiet.poll_at
-            if sent is None or sent.is_poll:
-                return sent, 0.0
-            await self._ping(server, sent)
+        hooks = QuietHooks(polls.command, self._interval, self._rank)
+        with closing(QuietWatch(server.connection, hooks, self._policy, self._pacer, self._wake)) as quiet:
+            while not self._wake.rings:
+                server.connection.watch(self._on_closed_by_server)
+                ping = server.quiet_heartbeat() if self._has_replicas else None
+                sent = await quiet.run(ping, self._contact_at or 0.0)
+                self._contact_at = max(self._contact_at or 0.0, quiet.contact_at)
+                if sent is None or sent.is_poll:
+                    return sent, 0.0
+                await self._ping(server, sent)
         return None, 0.0
 
     def _rank(self) -> Rank | None:
@@ -516,7 +515,7 @@ class Watcher:
                 )
             else:
                 self._last_polled = await self._server.poll(
-                    timeout=policy.read_timeout, with_settings=is_requested, was_sent=sent is not None
+                    timeout=policy.read_timeout, with_settings=is_requested, sent_at=sent and sent.began
                 )
         finally:
             late.cancel()

@@ -2,7 +2,7 @@
 
 The polls take the same path as in a node, but in one process and on a virtual clock. There is no store, and
 so no cluster record, whose GTID set causes one more analysis a minute for each cluster. Each server's
-once-a-minute poll, whose reply is always parsed, is left out too.
+once-a-minute poll is left out too.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ async def count_work(fleet: Fleet, rounds: int) -> Counter[str]:
 async def _poll(server: PolledServer, last: dict[InstanceKey, Observation]) -> Observation | QuietPoll:
     """Poll the server, and return the poll as a quiet one if a watcher would not have parsed it."""
     key, quiet = server.connection.key, server.quiet_poll()
-    instance = await server.poll(timeout=_TIMEOUT_SECONDS, was_sent=quiet is not None)
+    instance = await server.poll(timeout=_TIMEOUT_SECONDS, sent_at=quiet and server.everything_polled_at)
     if quiet is not None and (read := quiet[1].read(server.last_reply)):
         return QuietPoll(last[key], *read, 0.0)
     last[key] = Observation(key=key, outcome=CheckOutcome.OK, partial_success=True, instance=instance)

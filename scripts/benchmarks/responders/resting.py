@@ -19,6 +19,8 @@ _KNOWN_SECONDS = 900.0
 _SETTLE_SECONDS = 20.0
 """A node stores and analyses the new servers for some time after it has polled them."""
 _NODE = "the node"
+_RECOVERABLE = {"RecoverMasterClusterFilters": ["*"]}
+"""A node predicts only the failovers that it may perform. None starts, because no server fails here."""
 
 
 def resting_figures(
@@ -42,7 +44,7 @@ def _measure(
 ) -> tuple[Counter[str], float]:
     """Return the milliseconds of CPU time a second by kind of process, and the MiB of the whole node."""
     began = time.monotonic()
-    service = Service(Path(tempfile.mkdtemp(dir=folder)), {**settings, **fleet.settings})
+    service = Service(Path(tempfile.mkdtemp(dir=folder)), {**settings, **fleet.settings, **_RECOVERABLE})
 
     def is_polled() -> bool:
         return all(times and times[-1] > began for times in fleet.polls().values())

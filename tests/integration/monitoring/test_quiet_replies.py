@@ -3,9 +3,9 @@
 import itertools
 import pickle
 import threading
-import time
 from contextlib import contextmanager
 
+import pytest
 from msgspec.structs import asdict, replace
 
 from actors.gateway.push import apply_push
@@ -19,7 +19,7 @@ from services.monitoring.transport.report_exchange import ReportSender, decode_r
 from services.mysql.commit_look import CommitSampler
 from services.mysql.connection import Connection, Login
 from services.mysql.poll import HELLO, PolledServer
-from services.mysql.quiet_polls import quiet_poll_command
+from services.mysql.quiet_polls import QuietPolls
 from services.mysql.text_protocol import ReplyReader
 from services.policies.polling import inventory_policy
 from tests.support.waiting import wait_until_async
@@ -32,7 +32,7 @@ class Recording:
     """Gives both paths the same reply to each statement of a round. A round can be played again, altered."""
 
     def __init__(self, connection):
-        self.replies, self.regular, self._query = {}, "", connection.query_texts
+        self.replies, self.statement, self._query = {}, "", connection.query_texts
         self._uptimes = itertools.count(1000)
 
     async def reply(self, sql):
@@ -45,7 +45,7 @@ class Recording:
         return ReplyReader(known).feed(await self.reply(sql))
 
     def play(self, reply, changes=None):
-        """Begin a round with this regular reply, in which the cells that `cells_of` names are changed."""
+        """Begin a round with this reply, in which the cells that `cells_of` names are changed."""
         changes = {"Uptime": str(next(self._uptimes)), **(changes or {})}
         payloads = []
         for number, result in enumerate(ReplyReader().feed(reply)):
@@ -54,7 +54,7 @@ class Recording:
                 values = (changes.get(name_of(number, place, row, column), row[column]) for column in row)
                 payloads.append(b"".join(map(encoded, values)))
             payloads.append(packets(result.body)[0][-1])
-        self.replies[self.regular] = framed(payloads, 1)
+        self.replies[self.statement] = framed(payloads, 1)
 
 
 def encoded(value):
@@ -82,7 +82,8 @@ class Path:
         self.servers, self.recordings, self.is_quiet = servers, recordings, is_quiet
         self.inventory, self.sender = Inventory(inventory_policy(CONFIGURATION.settings)), ReportSender()
         self.pushes, self.shown = PushBuilder("run", itertools.count(1), self.state), None
-        self.commands, self.commits, self.now = {}, CommitSampler(), 100.0
+        self.polls_everything = False
+        self.polls, self.commits, self.now = {}, CommitSampler(), 100.0
         self.was_quiet = {}
         for key in servers:
             self.inventory.add(key, self.now)
@@ -91,16 +92,21 @@ class Path:
         self.now += 5
         self.sender = self.sender if self.is_quiet else ReportSender()
         for key, server in self.servers.items():
-            recording, command = self.recordings[key], self.commands.get(key)
+            began = (
+                server.everything_polled_at + (61 if self.polls_everything else 1)
+                if server.everything_polled_at > 0
+                else 1
+            )
+            command = key in self.polls and self.polls[key].command(began)
             self.was_quiet[key] = bool(command) and command.accept(
-                await recording.reply(command.packet[5:].decode()), time.monotonic()
+                await self.recordings[key].reply(command.packet[5:].decode()), began
             )
             if not self.was_quiet[key]:
-                instance = await server.poll(timeout=20, was_sent=bool(command))
+                instance = await server.poll(timeout=20, sent_at=began)
                 seen = Observation(key=key, outcome=CheckOutcome.OK, partial_success=True, instance=instance)
                 self.sender.add(seen, self.now)
                 if self.is_quiet:
-                    self.commands[key] = quiet_poll_command(server, seen, self.commits, None, self.report)
+                    self.polls[key] = QuietPolls(server, seen, self.commits, None, self.report)
         reports = decode_reports(encode_reports(self.sender.take(self.now)))
         self.sender.confirm_delivery(self.inventory.read(reports, now=self.now, utc=str(self.now))[1])
         push = pickle.loads(pickle.dumps(self.pushes.next()))
@@ -136,6 +142,7 @@ class Path:
 
 class Paths:
     async def connect(self, topology):
+        self.topology = topology
         account, self.recordings, sides = topology.accounts.orchestray, {}, ({}, {})
         for key in (server.key for server in topology.servers):
             login = Login(account.user, account.password)
@@ -155,13 +162,13 @@ class Paths:
         assert not {name: (quiet[name], full[name]) for name in full if quiet[name] != full[name]}, what
 
     async def record(self):
-        """Poll the real servers, and return each one's reply if a quiet poll was sent."""
-        for key, recording in self.recordings.items():
+        """Poll the real servers, and return each one's reply."""
+        for recording in self.recordings.values():
             recording.replies.clear()
-            if command := self.quiet.commands.get(key):
-                recording.regular = command.packet[5:].decode()
         await self.poll()
-        return {key: recording.replies.get(recording.regular) for key, recording in self.recordings.items()}
+        for recording in self.recordings.values():
+            recording.statement = next(iter(recording.replies))
+        return {key: recording.replies[recording.statement] for key, recording in self.recordings.items()}
 
 
 @contextmanager
@@ -194,61 +201,79 @@ def other_value(value):
     return OPPOSITES.get(value) or (str(int(value) * 10 + 1) if value.isdigit() else f"{value}7")
 
 
-async def test_both_paths_agree_on_busy_servers_and_on_a_change_of_each_value(make_each_topology):
-    topology, paths = make_each_topology(replicas=1, semi_sync="lossless"), Paths()
-    master, replica = (server.key for server in topology.servers)
-    await paths.connect(topology)
-    try:
-        rounds, quiet_polls = [], 0
-        with writing(topology.master):
-            for number in range(40):
-                if number == 20:
-                    topology.master.execute("FLUSH LOCAL BINARY LOGS")
-                await next_write(topology.master)
-                rounds.append(await paths.record())
-                quiet_polls += sum(paths.quiet.was_quiet.values())
-        assert quiet_polls >= 60, "of 80, although positions, state texts and the log file have changed"
-        cells = {key: cells_of(rounds[-1][key]) for key in (master, replica)}
+class Replay:
+    """Plays one recorded round again and again, with a master that keeps writing."""
 
-        def named(key, *endings):
-            return next(name for name in cells[key] if name.endswith(endings))
+    def __init__(self, paths, replies):
+        self.paths, self.replies, self.master = paths, replies, next(iter(replies))
+        self.position, self._positions = self.named(self.master, ".Position"), itertools.count(10**6)
 
-        position, positions = named(master, ".Position"), itertools.count(10**6)
+    def named(self, key, *endings):
+        return next(name for name in cells_of(self.replies[key]) if name.endswith(endings))
 
-        async def play(key, changes):
-            for other, recording in paths.recordings.items():
-                writes = {position: str(next(positions))} if other == master else {}
-                recording.play(rounds[-1][other], writes | changes if other == key else writes)
-            await paths.poll(changes)
-            return paths.quiet.was_quiet[key]
+    async def play(self, key, changes):
+        """Play a round with these changes of one server's cells, and return whether that poll was quiet."""
+        for other, recording in self.paths.recordings.items():
+            writes = {self.position: str(next(self._positions))} if other == self.master else {}
+            recording.play(self.replies[other], writes | changes if other == key else writes)
+        await self.paths.poll(changes)
+        return self.paths.quiet.was_quiet[key]
 
-        async def is_quiet_with(key, changes):
-            for _ in range(5):
-                if await play(key, {}):
-                    return await play(key, changes)
-            raise AssertionError(f"{key} does not become quiet again before {changes}")
+    async def is_quiet_with(self, key, changes):
+        for _ in range(5):
+            if await self.play(key, {}):
+                return await self.play(key, changes)
+        raise AssertionError(f"{key} does not become quiet again before {changes}")
 
-        absorbed = [
+    async def change_each(self, wanted=lambda name: True):
+        """Change each cell in turn, and return those that left their server quiet."""
+        return [
             name
-            for key in cells
-            for name, value in cells[key].items()
-            if await is_quiet_with(key, {name: other_value(value)})
+            for key, reply in self.replies.items()
+            for name, value in cells_of(reply).items()
+            if wanted(name) and await self.is_quiet_with(key, {name: other_value(value)})
         ]
-        assert 15 < len(absorbed) < len(cells[replica])
-        lag = named(replica, "Seconds_Behind_Source", "Seconds_Behind_Master")
-        gtids = named(replica, ".gtid_executed", ".gtid_binlog_state")
-        server = paths.full.shown.topology.instances[replica]
-        own = f"9-{server.server_id}-1" if server.is_mariadb else f"\n{server.server_uuid}:1"
-        for changes in ({lag: "11"}, {lag: None}, {gtids: f"{cells[replica][gtids]},{own}"}, {gtids: ""}):
-            await is_quiet_with(replica, changes)
-        await is_quiet_with(replica, {lag: "600"})
-        assert paths.quiet.shown.topology.instances[replica].problems == ("replication_lag",)
-        await is_quiet_with(master, {position: "4"})
-        state = named(replica, "SQL_Running_State")
-        assert not await is_quiet_with(replica, {state: "Waiting for disk space"})
-        assert not await is_quiet_with(replica, {"Uptime": "1"}), "a restart"
-        assert await is_quiet_with(master, {position: str(10**7)})
-        assert not await play(master, {position: str(10**7)}), "its commits may be waiting"
-    finally:
-        for polled in paths.quiet.servers.values():
-            await polled.connection.close()
+
+
+@pytest.fixture
+async def paths(make_each_topology):
+    paths = Paths()
+    await paths.connect(make_each_topology(replicas=1, semi_sync="lossless"))
+    yield paths
+    for polled in paths.quiet.servers.values():
+        await polled.connection.close()
+
+
+async def test_both_paths_agree_on_busy_servers_and_on_a_change_of_each_value(paths):
+    source, (master, replica), quiet_polls = paths.topology.master, paths.recordings, 0
+    with writing(source):
+        for number in range(40):
+            if number == 20:
+                source.execute("FLUSH LOCAL BINARY LOGS")
+            await next_write(source)
+            replay = Replay(paths, await paths.record())
+            quiet_polls += sum(paths.quiet.was_quiet.values())
+    assert quiet_polls >= 60, "of 80, although positions, state texts and the log file have changed"
+    assert 15 < len(await replay.change_each()) < 80
+
+    server = paths.full.shown.topology.instances[replica]
+    lag = replay.named(replica, "Seconds_Behind_Source", "Seconds_Behind_Master")
+    gtids = replay.named(replica, ".gtid_executed", ".gtid_binlog_state")
+    errant = f"9-{server.server_id}-1" if server.is_mariadb else f"\n{server.server_uuid}:1"
+    executed = cells_of(replay.replies[replica])[gtids]
+    for changes in ({lag: None}, {gtids: f"{executed},{errant}"}, {gtids: ""}, {lag: "11"}):
+        await replay.is_quiet_with(replica, changes)
+    assert paths.quiet.shown.topology.instances[replica].problems == ("replication_lag",)
+    await replay.is_quiet_with(master, {replay.position: "4"})
+    await replay.is_quiet_with(replica, {replay.named(replica, "Relay_Log_Pos"): "4"})
+    state = replay.named(replica, "SQL_Running_State")
+    assert not await replay.is_quiet_with(replica, {state: "Waiting for disk space"})
+    assert not await replay.is_quiet_with(replica, {"Uptime": "1"}), "a restart"
+    assert await replay.is_quiet_with(master, {replay.position: str(10**7)})
+    assert not await replay.play(master, {replay.position: str(10**7)}), "its commits may be waiting"
+
+    if not server.is_mariadb:
+        regular = {name for reply in replay.replies.values() for name in cells_of(reply)}
+        paths.quiet.polls_everything = paths.full.polls_everything = True
+        absorbed = await Replay(paths, await paths.record()).change_each(lambda name: name not in regular)
+        assert [name.split(".")[-1] for name in absorbed] == ["server_time"] * 2

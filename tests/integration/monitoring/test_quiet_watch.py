@@ -2,10 +2,15 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import pytest
 
 from services.model.instance import CheckOutcome
 from services.mysql.connection import Login
-from services.mysql.pacer import Pacer
+from services.mysql.pacer import Pacer, Turn
+from services.mysql.progress_reader import ProgressReader
+from services.mysql.reply_pattern import ReplyPattern
 from services.mysql.watcher import Watcher, WatchPolicy
 from tests.support.waiting import wait_until_async
 
@@ -61,6 +66,7 @@ async def test_a_replica_is_quiet_until_its_state_changes_or_a_check_is_requeste
         assert {seen.outcome for seen in watched.full} == {CheckOutcome.OK}
 
 
+@pytest.mark.long
 async def test_heartbeats_of_a_quiet_master_notice_a_change_of_semi_sync_and_a_hang(make_each_topology):
     topology = make_each_topology(replicas=1, semi_sync="lossless")
     account, master = topology.accounts.orchestray, topology.master
@@ -71,7 +77,9 @@ async def test_heartbeats_of_a_quiet_master_notice_a_change_of_semi_sync_and_a_h
         await watched.more_quiet_polls(1)
         names, polls = watched.full[-1].instance.semi_sync_source_names, len(watched.quiet)
         master.execute(f"SET GLOBAL {names.timeout} = 12345")
-        await watched.report(lambda seen: seen.instance.semi_sync_master_timeout_ms == 12345)
+        await watched.report(
+            lambda seen: seen.instance and seen.instance.semi_sync_master_timeout_ms == 12345
+        )
         assert len(watched.quiet) == polls
         assert watched.full[-1].is_awaited, "a heartbeat asked for that poll"
         await watched.more_quiet_polls(1)
@@ -97,3 +105,52 @@ async def test_a_quiet_watch_waits_for_the_pacer(make_mariadb_topology):
         assert len(watched.quiet) + len(watched.full) <= polls + 1, "only after its longest turn"
         pacer.release(1.0)
         await watched.more_quiet_polls(1)
+
+
+async def test_a_replica_is_still_watched_after_a_short_hang(make_mariadb_topology):
+    topology = make_mariadb_topology(replicas=1)
+    (replica,), policy = topology.replicas, replace(POLICY, poll=1.0, heartbeat=0.2)
+    async with watching(topology, replica.key, policy) as watched:
+        replica.pause()
+        try:
+            await watched.report(lambda seen: seen.outcome.is_timeout)
+        finally:
+            replica.resume()
+        await watched.more_quiet_polls(1)
+        replica.execute("SET GLOBAL read_only = 0")
+        await watched.report(lambda seen: seen.instance and not seen.instance.read_only)
+
+
+async def test_a_master_keeps_its_turn_while_the_watcher_continues_its_pings(
+    make_mariadb_topology, monkeypatch
+):
+    monkeypatch.setattr(ReplyPattern, "read", lambda *_: None)  # so the watcher continues every command
+    topology, pacer, turns = make_mariadb_topology(replicas=1), Pacer(), []
+    account = topology.accounts.orchestray
+    policy = replace(POLICY, poll=0.5, urgent_ping_timeout=0.4)
+    watched = Watched(topology.master.key, Login(account.user, account.password), policy, pacer)
+
+    def queue(wake, _rank):
+        turns.append(Turn(0.0, wake))
+        return turns[-1] if len(turns) > 3 else None
+
+    pacer.queue = queue
+    watched.watcher.start()
+    try:
+        await wait_until_async(lambda: len(turns) > 3, 30, "a turn")
+        await asyncio.sleep(1.0)  # five pings
+        assert len(turns) == 4
+        reports = len(watched.full)
+        turns[-1].wake()
+        await wait_until_async(lambda: len(watched.full) > reports, 5, "a poll")
+    finally:
+        await watched.watcher.stop()
+
+
+async def test_a_bug_in_the_quiet_path_does_not_stop_the_polls(make_mariadb_topology, monkeypatch):
+    topology = make_mariadb_topology(replicas=1)
+    async with watching(topology, topology.replicas[0].key) as watched:
+        monkeypatch.setattr(ProgressReader, "read", lambda *_: 1 / 0)
+        reports = len(watched.full)
+        await wait_until_async(lambda: len(watched.full) > reports + 2, 20, "parsed polls")
+        assert {seen.outcome for seen in watched.full} == {CheckOutcome.OK}
