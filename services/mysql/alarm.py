@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from services.host.timers import call_later
@@ -25,6 +26,10 @@ class Alarm:
         self.rings = True
         _wake(self._waiter)
 
+    def interrupt(self) -> None:
+        """End the current wait without ringing."""
+        _wake(self._waiter)
+
     def reset(self) -> None:
         self.rings = False
 
@@ -32,13 +37,15 @@ class Alarm:
         if self.rings or seconds <= 0:
             return
         loop = asyncio.get_running_loop()
-        self._waiter = loop.create_future()
-        timer = call_later(loop, seconds, _wake, self._waiter)
+        waiter = self._waiter = loop.create_future()
+        timer = call_later(loop, seconds, _wake, waiter) if seconds < math.inf else None
         try:
-            await self._waiter
+            await waiter
         finally:
-            timer.cancel()
-            self._waiter = None
+            if timer is not None:
+                timer.cancel()
+            if self._waiter is waiter:  # a cancelled wait can end after the next one has begun
+                self._waiter = None
 
 
 class ReplyTimeout:
