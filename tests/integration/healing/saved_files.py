@@ -1,4 +1,4 @@
-"""Inspect and apply a file of saved transactions with the commands in docs/operate/rebuild.md."""
+"""Inspect and apply a file of saved transactions with the commands in docs/operate/saved-transactions.md."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-DOCS = ROOT / "docs/operate/rebuild.md"
+DOCS = ROOT / "docs/operate/saved-transactions.md"
 
 
 def client_command(server_binary, name):
@@ -52,6 +52,6 @@ def run_documented_commands(server_binary, file, server):
             check=True,
         ).stdout
         for line in DOCS.read_text().splitlines()
-        if line.startswith(f"    {reader} ")
+        if line.startswith("    ") and line.split()[0] == reader
     )
     return inspected

@@ -1,4 +1,4 @@
-"""The options that docs/operate/backup.md offers for a deposed master with errant transactions.
+"""The options that docs/operate/rejoin.md offers for a deposed master with errant transactions.
 
 Afterwards the old master must be able to replicate, and the new master never receives the errant rows.
 """

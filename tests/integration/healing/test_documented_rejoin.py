@@ -1,4 +1,4 @@
-"""The statements in docs/operate/backup.md make an old master a replica of the new one."""
+"""The statements in docs/operate/rejoin.md make an old master a replica of the new one."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.nodes.live_node import live_node
 from tests.support.paths import ROOT
 
-PAGE = ROOT / "docs/operate/rebuild.md"
+PAGE = ROOT / "docs/operate/rejoin.md"
 
 
 def documented_statements(first_word: str, topology: MySQLTopology, source: MySQLServer) -> list[str]:
     """Return the statements of the code block that contains ``first_word``, adapted to these servers."""
-    blocks = re.findall(r"(?:^ {7}.*\n)+", PAGE.read_text(encoding="utf-8"), re.MULTILINE)
+    blocks = re.findall(r"(?:^ {4}.*\n)+", PAGE.read_text(encoding="utf-8"), re.MULTILINE)
     (block,) = (text for text in blocks if f"{first_word} TO" in text)
     block = re.sub(r"--.*", "", block)  # first, because a password may have two dashes
     account = topology.accounts.replication
