@@ -1,4 +1,4 @@
-"""When a finding is actionable: see "Evidence" in docs/concepts/failover.md."""
+"""When a finding is actionable: see "Evidence" in docs/concepts/detection.md."""
 
 from __future__ import annotations
 
