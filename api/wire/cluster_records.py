@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key
-from services.cluster_record.record import Member
+from services.model.records.cluster_record import Member
 from services.views.cluster_records import RecordView, summarize_member
 from services.views.words import ShortNames
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 
 from services.analysis.facts import Facts
 from services.analysis.policy import AnalysisPolicy
-from services.cluster_record.record import ClusterKind
 from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.records.cluster_record import ClusterKind
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.planning.external_sources import source_names, why_filters_would_return, why_not_movable

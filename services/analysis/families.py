@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from services.cluster_record.lost_data import is_recorded_server, is_second_writer
-from services.cluster_record.record import Member, Role, WriteState
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Member, Role, WriteState
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from services.cluster_record.lost_data import parse_gtids_for, shares_history, transactions_on
-from services.cluster_record.record import Role
 from services.model.instance import Instance
+from services.model.records.cluster_record import Role
 from services.model.topology.tree import Topology
 
 __all__ = ["continuation_advice"]

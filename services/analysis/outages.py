@@ -6,10 +6,10 @@ from services.analysis.facts import Facts
 from services.analysis.restored_masters import check_write_gate, is_upstream_of_recorded_master
 from services.analysis.stranded_servers import broken_replicas_advice
 from services.cluster_record.lost_data import is_recorded_server
-from services.cluster_record.record import Role, WriteState
 from services.cluster_record.write_gate import WriteReason
 from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology

@@ -19,10 +19,10 @@ from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, match_p
 from services.analysis.restored_masters import with_write_gate
 from services.analysis.stranded_servers import former_master_warning, master_of
 from services.analysis.structure import advice_for, structure_problems_of
-from services.cluster_record.record import Place, WriteState
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Place, WriteState
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology

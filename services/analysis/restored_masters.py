@@ -13,10 +13,10 @@ from services.cluster_record.lost_data import (
     replicas_with_lost_data,
     transactions_on,
 )
-from services.cluster_record.record import Role
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
 from services.model.instance import Instance
+from services.model.records.cluster_record import Role
 from services.model.rejoin_state import rebuild_command
 from services.model.topology.tree import Topology
 

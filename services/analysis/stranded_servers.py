@@ -12,7 +12,6 @@ from services.cluster_record.lost_data import (
     replicas_with_lost_data,
     transactions_on,
 )
-from services.cluster_record.record import MemberState, Role
 from services.cluster_record.reused_gtids import why_cannot_catch_up
 from services.cluster_record.write_gate import WriteReason
 from services.model.binlog_gap import without_unlogged_history
@@ -21,6 +20,7 @@ from services.model.durability_policy import DurabilityPolicy, is_pending_writab
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.records.cluster_record import MemberState, Role
 from services.model.records.durability_record import Protection
 from services.model.rejoin_state import (
     copy_completion_commands,

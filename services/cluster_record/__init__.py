@@ -1,1 +1,1 @@
-"""The cluster record, its transitions and the write gate. docs/concepts/cluster-record.md explains them."""
+"""The transitions of the cluster record, and the write gate. See docs/concepts/cluster-record.md."""

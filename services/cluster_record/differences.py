@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
-from services.cluster_record.record import ClusterRecord, Member, WriteState
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterRecord, Member, WriteState
 
 __all__ = ["Difference", "find_differences"]
 

@@ -22,12 +22,12 @@ from services.cluster_record.objections import (
     command_for,
     override_command,
 )
-from services.cluster_record.record import Member, Role, WriteState
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Member, Role, WriteState
 from services.model.transactions import TransactionSet
 
 __all__ = ["check_members", "check_other_clusters"]

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from services.cluster_record.lost_data import shares_history
 from services.cluster_record.objections import command_for
-from services.cluster_record.record import Role
 from services.model.channel import Channel, ThreadState, channel_fields
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
+from services.model.records.cluster_record import Role
 from services.model.server_runs import is_same_run
 
 __all__ = ["ignore_leftover_channel", "is_still_master", "leftover_channel_advice", "without_source"]

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from services.cluster_record.record import (
+from services.model.gtid import GtidSet, GtidSyntaxError
+from services.model.gtid_text import format_gtids, parse_gtids
+from services.model.holdings import authored_by, replica_transactions
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.records.cluster_record import (
     ClusterRecord,
     Member,
     MemberState,
@@ -13,12 +19,6 @@ from services.cluster_record.record import (
     Role,
     WriteState,
 )
-from services.model.gtid import GtidSet, GtidSyntaxError
-from services.model.gtid_text import format_gtids, parse_gtids
-from services.model.holdings import authored_by, replica_transactions
-from services.model.instance import Instance
-from services.model.instance_fields import with_fields
-from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.rejoin_state import is_refused_by_source
 from services.model.server_runs import is_same_run
 from services.model.topology.merging import has_lossless_settings

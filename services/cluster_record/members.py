@@ -11,7 +11,10 @@ from services.cluster_record.lost_data import (
     parse_gtids_for,
     transactions_on,
 )
-from services.cluster_record.record import (
+from services.model.holdings import authored_by, exclude_originated_on
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import (
     Baseline,
     ClusterRecord,
     Member,
@@ -20,9 +23,6 @@ from services.cluster_record.record import (
     Role,
     WriteState,
 )
-from services.model.holdings import authored_by, exclude_originated_on
-from services.model.instance import Instance
-from services.model.keys import InstanceKey
 from services.model.server_runs import is_same_run
 from services.model.topology.tree import Topology
 from services.model.transactions import TransactionSet

@@ -12,9 +12,16 @@ from services.cluster_record.lost_data import (
     shares_history,
     transactions_on,
 )
-from services.cluster_record.record import ClusterKind, ClusterRecord, Member, MemberState, Role, WriteState
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import (
+    ClusterKind,
+    ClusterRecord,
+    Member,
+    MemberState,
+    Role,
+    WriteState,
+)
 from services.model.rejoin_state import (
     is_refused_by_source,
     transactions_missing_on_successor,

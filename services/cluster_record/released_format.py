@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from services.cluster_record.record import Baseline, Member, MemberState, Place, Role
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Baseline, Member, MemberState, Place, Role
 
 __all__ = ["member_from_row", "member_to_row"]
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from services.cluster_record.lost_data import has_lossless_ended, parse_gtids_for, transactions_on
-from services.cluster_record.record import ClusterKind, ClusterRecord, Member, Role
 from services.model.holdings import authored_by
 from services.model.instance import Instance
 from services.model.lossless import why_not_lossless
+from services.model.records.cluster_record import ClusterKind, ClusterRecord, Member, Role
 from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet

@@ -10,10 +10,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from services.cluster_record.lost_data import parse_gtids_for, transactions_on
-from services.cluster_record.record import ClusterRecord, Member
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on
 from services.model.instance import Instance
+from services.model.records.cluster_record import ClusterRecord, Member
 from services.model.rejoin_state import skipped_transactions
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet

@@ -11,9 +11,9 @@ from typing import Any
 
 import msgspec
 
-from services.cluster_record.record import ClusterRecord, Member
 from services.cluster_record.released_format import member_from_row, member_to_row
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.cluster_record import ClusterRecord, Member
 
 __all__ = ["decode_record", "encode_record"]
 

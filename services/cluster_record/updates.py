@@ -20,7 +20,14 @@ from services.cluster_record.members import (
     new_member,
     next_member,
 )
-from services.cluster_record.record import (
+from services.cluster_record.required_gtids import inherited_by, required_after_poll
+from services.cluster_record.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
+from services.model.channel import NETWORK_ERRNOS
+from services.model.external_channel import ExternalChannel
+from services.model.holdings import authored_by
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
     Baseline,
     ClusterKind,
@@ -30,13 +37,6 @@ from services.cluster_record.record import (
     Role,
     WriteState,
 )
-from services.cluster_record.required_gtids import inherited_by, required_after_poll
-from services.cluster_record.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
-from services.model.channel import NETWORK_ERRNOS
-from services.model.external_channel import ExternalChannel
-from services.model.holdings import authored_by
-from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
 from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology

@@ -24,12 +24,12 @@ from services.cluster_record.objections import (
     WriteReason,
     command_for,
 )
-from services.cluster_record.record import ClusterKind, MemberState, Role, WriteState
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterKind, MemberState, Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 
 __all__ = ["Condition", "Objection", "Verdict", "WriteReason", "group_switch_gate", "write_gate"]

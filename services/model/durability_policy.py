@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from services.cluster_record.record import WriteState
 from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.rejoin_state import needs_purged_logs
 from services.model.server_runs import is_same_run

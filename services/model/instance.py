@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from enum import Enum
 
-from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterKind, ClusterRecord, WriteState
 from services.model.abilities import Feature
 from services.model.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, ThreadState
 from services.model.commit_wait import CommitWait
@@ -15,6 +14,7 @@ from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, Bin
 from services.model.external_channel import ExternalChannel
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.master_settings import SettingValues
+from services.model.records.cluster_record import NO_CLUSTER_RECORD, ClusterKind, ClusterRecord, WriteState
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.reported_replica import DumpThread, ReportedReplica

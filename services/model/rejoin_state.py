@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from services.cluster_record.record import MemberState, Role
 from services.model.abilities import Feature
 from services.model.binlog_gap import why_behind_gap, without_unlogged_history
 from services.model.channel import ThreadState, is_relay_log_error
@@ -11,6 +10,7 @@ from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
+from services.model.records.cluster_record import MemberState, Role
 from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet

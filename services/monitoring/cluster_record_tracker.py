@@ -12,7 +12,6 @@ from services.cluster_record.lost_data import (
     parse_gtids_for,
     was_reloaded,
 )
-from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterRecord, Role
 from services.cluster_record.updates import (
     Pending,
     mark_restored,
@@ -23,6 +22,7 @@ from services.model.cluster import ClusterIdentity
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import NO_CLUSTER_RECORD, ClusterRecord, Role
 from services.model.topology.deadlines import Deadlines
 from services.model.topology.tree import Topology
 from services.monitoring.known_instances import KnownInstances

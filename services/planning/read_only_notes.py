@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from services.cluster_record.objections import command_for
-from services.cluster_record.record import ClusterKind, WriteState
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterKind, WriteState
 
 __all__ = ["made_writable_note", "stays_read_only_note"]
 

@@ -6,10 +6,17 @@ from dataclasses import dataclass
 
 from services.cluster_record.differences import Difference, find_differences
 from services.cluster_record.lost_data import records_of
-from services.cluster_record.record import NO_CLUSTER_RECORD, ClusterRecord, Member, MemberState, Place, Role
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import Objection, WriteReason, write_gate
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import (
+    NO_CLUSTER_RECORD,
+    ClusterRecord,
+    Member,
+    MemberState,
+    Place,
+    Role,
+)
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 

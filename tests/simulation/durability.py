@@ -12,10 +12,10 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from itertools import combinations
 
-from services.cluster_record.record import ClusterRecord, Member, Role, WriteState
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, ThreadState
+from services.model.records.cluster_record import ClusterRecord, Member, Role, WriteState
 from services.model.records.durability_record import HELD, NO_RECORD
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion

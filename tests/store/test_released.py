@@ -18,12 +18,12 @@ import pytest
 from api.wire.instances import instance_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.changes.journal.explanation import read_explanation, replay
-from services.cluster_record.record import WriteState
 from services.cluster_record.stored_format import decode_record
 from services.leadership.raft.storage import Storage
 from services.leadership.replicated_store.snapshot import dump
 from services.leadership.replicated_store.state_machine import StoreStateMachine
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import WriteState
 from services.monitoring import store_sync
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy

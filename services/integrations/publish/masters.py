@@ -8,10 +8,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from services.analysis.readers import ReadState, ReadVerdicts
-from services.cluster_record.record import WriteState
 from services.model.durability_policy import has_restarted
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import WriteState
 from services.model.topology.tree import Cluster, Topology
 from services.model.value import Value
 

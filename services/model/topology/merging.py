@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-from services.cluster_record.record import ClusterKind
 from services.model.classification import merge_classification
 from services.model.coordinates import NO_COORDINATES
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
@@ -13,6 +12,7 @@ from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
 from services.model.poll_reports import DeltaReport
 from services.model.progress import progress_fields
+from services.model.records.cluster_record import ClusterKind
 from services.model.records.departure import NO_POSITION
 from services.model.server_runs import is_same_run
 

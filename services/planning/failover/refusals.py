@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from services.cluster_record.lost_data import has_restarted_without_lossless, parse_gtids_for
-from services.cluster_record.record import WriteState
 from services.cluster_record.required_gtids import logged_on, required_gtids
 from services.model.durability_policy import is_unprotected
 from services.model.gtid_text import format_gtids
@@ -16,6 +15,7 @@ from services.model.keys import InstanceKey
 from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
 from services.model.plurals import name_list
+from services.model.records.cluster_record import WriteState
 from services.model.records.departure import DepartureCause
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings

@@ -13,13 +13,13 @@ from services.cluster_record.lost_data import (
     shares_history,
     transactions_on,
 )
-from services.cluster_record.record import ClusterKind, MemberState, Role, WriteState
 from services.cluster_record.required_gtids import logged_on
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on, executed_by
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
+from services.model.records.cluster_record import ClusterKind, MemberState, Role, WriteState
 from services.model.rejoin_state import rebuild_advice, skipped_transactions
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy

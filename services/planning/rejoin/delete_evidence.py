@@ -6,13 +6,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
-from services.cluster_record.record import MemberState
 from services.cluster_record.reused_gtids import orphaned_transactions, purged_on
 from services.model.durability_policy import is_excluded_from_automation, is_master_in_service
 from services.model.gtid_text import parse_gtids
 from services.model.holdings import authored_by
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import MemberState
 from services.model.records.departure import DepartureCause
 from services.model.rejoin_state import is_refused_by_source, needs_purged_logs
 from services.model.server_runs import is_same_run

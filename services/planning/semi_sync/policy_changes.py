@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from services.cluster_record.lost_data import describe_data_loss
-from services.cluster_record.record import Role
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.model.channel import OFFLINE_ERRNOS
 from services.model.coordinates import IncomparableCoordinatesError
@@ -24,6 +23,7 @@ from services.model.durability_policy import (
 )
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.cluster_record import Role
 from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges

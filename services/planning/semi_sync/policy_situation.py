@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from services.cluster_record.record import WriteState
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import (
     DurabilityPolicy,
@@ -15,6 +14,7 @@ from services.model.durability_policy import (
     is_unprotected,
 )
 from services.model.instance import CheckOutcome, Instance
+from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.server_runs import is_same_run
 from services.planning.failover.frozen_cluster import acknowledges, is_receiving

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from services.cluster_record.record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.instance import CheckOutcome, Instance
+from services.model.records.cluster_record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity

@@ -11,9 +11,9 @@ from services.analysis.catalog import CATALOG, Severity, severity_of
 from services.analysis.families import families_of
 from services.analysis.finding import split_message
 from services.analysis.remedies import commands_in
-from services.cluster_record.record import NO_CLUSTER_RECORD
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.quoted_statements import without_passwords
+from services.model.records.cluster_record import NO_CLUSTER_RECORD
 from services.model.records.recoveries import OPERATION, AnalysisEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive

@@ -15,7 +15,6 @@ from api.replies import JsonText, envelope_json
 from api.wire.codecs import dumps
 from api.wire.instance_cache import InstanceJsonCache
 from api.wire.instances import INSTANCE_JSON, JsonWriter, instance_to_wire
-from services.cluster_record.record import ClusterRecord
 from services.model.abilities import Feature
 from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
@@ -23,6 +22,7 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.external_channel import ExternalChannel
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterRecord
 from services.model.records.departure import Departure, Position
 from services.model.records.durability_record import DurabilityRecord
 from services.model.reported_replica import DumpThread, ReportedReplica

@@ -4,7 +4,10 @@ import pytest
 
 from services.analysis import AnalysisCode
 from services.cluster_record.members import SETTLED_SECONDS
-from services.cluster_record.record import (
+from services.cluster_record.stored_format import decode_record, encode_record
+from services.cluster_record.write_gate import Condition, WriteReason
+from services.model.instance import Instance, ThreadState
+from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
     ClusterKind,
     ClusterRecord,
@@ -13,9 +16,6 @@ from services.cluster_record.record import (
     Role,
     WriteState,
 )
-from services.cluster_record.stored_format import decode_record, encode_record
-from services.cluster_record.write_gate import Condition, WriteReason
-from services.model.instance import Instance, ThreadState
 from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
 from services.planning.rejoin.delete_evidence import with_recorded_identity
 from services.planning.step_kinds import StepKind

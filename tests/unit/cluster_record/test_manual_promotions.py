@@ -8,10 +8,10 @@ import pytest
 
 from services.analysis.lone_dead_masters import continuation_advice
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
-from services.cluster_record.record import MemberState
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import Condition
 from services.model.instance import CheckOutcome, Observation, ThreadState
+from services.model.records.cluster_record import MemberState
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse

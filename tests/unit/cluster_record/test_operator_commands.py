@@ -3,10 +3,10 @@
 import pytest
 
 from services.cluster_record.members import SETTLED_SECONDS
-from services.cluster_record.record import ClusterKind, WriteState
 from services.cluster_record.write_gate import Condition
 from services.model.external_channel import ExternalChannel
 from services.model.instance import ThreadState
+from services.model.records.cluster_record import ClusterKind, WriteState
 from tests.unit.planning.builders import key
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
 

@@ -9,13 +9,13 @@ from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import check_write_gate
 from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
-from services.cluster_record.record import ClusterKind
 from services.cluster_record.write_gate import Condition, WriteReason, write_gate
 from services.model.cluster import ClusterIdentity
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
+from services.model.records.cluster_record import ClusterKind
 from services.model.records.durability_record import HELD, DurabilityRecord, Protection
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from services.cluster_record.record import ClusterRecord, Member, WriteState
 from services.healing import failbacks
 from services.healing.failbacks import confirm_failback
 from services.model.instance import CheckOutcome, Instance
+from services.model.records.cluster_record import ClusterRecord, Member, WriteState
 from tests.unit.planning.builders import healthy_replica, key, master
 
 DEPOSED = master(checked_at=1.0)

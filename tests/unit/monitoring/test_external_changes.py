@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from services.cluster_record.record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.records.recoveries import DeposedMaster
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy

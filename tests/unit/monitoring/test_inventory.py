@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from services.cluster_record.record import ClusterRecord, Member
 from services.model.channel import Channel, ChannelTls
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterRecord, Member
 from services.model.topology.tree import ClusterIdentity
 from services.monitoring.instance_json import instance_from_json, instance_to_json, lasting_facts
 from services.monitoring.inventory import Inventory

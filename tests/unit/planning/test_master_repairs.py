@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.cluster_record.record import ClusterRecord, Member, Role
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterRecord, Member, Role
 from services.planning.eligibility import restrict_to_co_master
 from services.planning.failover.orphans import NO_ROUNDS
 from services.planning.failover.read_only_master import plan_make_writable

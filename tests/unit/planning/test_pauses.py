@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from services.cluster_record.record import (
+from services.model.durability_policy import DurabilityPolicy
+from services.model.records.cluster_record import (
     NO_CLUSTER_RECORD,
 )
-from services.model.durability_policy import DurabilityPolicy
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition

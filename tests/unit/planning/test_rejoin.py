@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from services.cluster_record.record import ClusterRecord, Member, MemberState, Role
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
+from services.model.records.cluster_record import ClusterRecord, Member, MemberState, Role
 from services.model.rejoin_state import rejoin_advice
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.kinds import plan_operation
