@@ -1,7 +1,9 @@
 """The write gate, which is the only place that decides whether a server may be made writable.
 
-Every step that makes a server writable is created from its verdict. Each condition requires positive
-evidence from the cluster record, so unforeseen situations are refused.
+Every step that makes a server writable is created from its verdict. The gate objects to the dangers that the
+cluster record and the last polls show, and grants everything else. A grant is therefore no proof of safety:
+without a record, even a failover between two blank servers is granted. The analysis must establish that the
+master has failed, and the planner that the successor has its data.
 """
 
 from __future__ import annotations
