@@ -140,13 +140,14 @@ def _with_master(record: ClusterRecord, master: Instance, old: Instance, former_
             record, replace(former, role=Role.MASTER) if former.role is Role.REPLICA else former
         )
     # In the store of an earlier release, the durability record shows that the master was once writable.
-    was_writable = not record.members and master.durability.is_protected and master.durability.started_at
+    writable_run = master.durability.stored_started_at
+    was_writable = not record.members and master.durability.is_protected and writable_run
     new = ClusterRecord(
         kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,
         members=record.members,
         master=master.key,
         writes=WriteState.WRITABLE if was_writable else WriteState.NEVER,
-        started_at=master.durability.started_at if was_writable else master.started_at,
+        started_at=writable_run if was_writable else master.started_at,
         writers=record.writers,
         external_channels=record.external_channels,
         required_gtids=inherited_by(master, old, record),

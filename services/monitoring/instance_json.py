@@ -54,6 +54,8 @@ def instance_to_json(instance: Instance) -> str:
     """Serialize an instance, omitting the fields that have default values."""
     values = zip(_STORED, _stored(instance), _STORED_DEFAULTS, strict=True)
     others = {name: value for name, value, default in values if value is not default and value != default}
+    if "durability" in others:
+        others["durability"] = instance.durability.stored_fields()
     with suppress(UnicodeError):
         return msgspec.json.encode(others).decode("ascii")
     return json.dumps(msgspec.to_builtins(others), separators=(",", ":"))  # slower, but escapes all text

@@ -16,7 +16,7 @@ from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.records.cluster_record import ClusterRecord, Member, Role, WriteState
-from services.model.records.durability_record import HELD, NO_RECORD
+from services.model.records.durability_record import NO_RECORD
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.dead_master import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
@@ -164,9 +164,7 @@ class ModelCluster:
                 server.waits = False
                 self.is_stuck = self.is_stuck and self.waits  # disabling semi-sync ends every wait
             case StepKind.OPEN:
-                assert self.waits or self.record.started_at != HELD or self.policy.may_continue, (
-                    "it commits alone"
-                )
+                assert self.waits or not self.record.is_held or self.policy.may_continue, "it commits alone"
                 self.read_only = False
             case StepKind.CLOSE:
                 self.read_only, self.waits = True, False
@@ -220,7 +218,7 @@ class ModelCluster:
             for replica in self.replicas
             if replica.is_connected and not replica.is_filtered and replica.zone == "there"
         ]
-        if self.record.started_at and (suitable or self.policy.may_continue):
+        if (self.record.started_at or self.record.is_held) and (suitable or self.policy.may_continue):
             assert self.can_commit, "it stays blocked"
         if suitable and self.can_commit:
             assert not any(replica.is_up and replica.is_retrying for replica in self.replicas), (

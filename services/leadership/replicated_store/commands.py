@@ -13,6 +13,7 @@ from functools import cache
 from typing import Any
 
 from services.leadership.replicated_store.agreed_changes import NEWER_OPERATIONS, OPERATIONS, Operation
+from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 
 __all__ = ["UnknownCommandError", "decode", "encode", "needs_upgrade"]
 
@@ -29,6 +30,9 @@ def to_json_value(value: Any) -> Any:
         return value.value
     if isinstance(value, _SCALAR_TYPES):
         return value
+    if isinstance(value, DurabilityRecord):
+        stored, defaults = value.stored_fields(), NO_RECORD.stored_fields()
+        return {name: to_json_value(item) for name, item in stored.items() if item != defaults[name]}
     if is_dataclass(value):
         given = [(field, getattr(value, field.name)) for field in fields(value)]
         return {

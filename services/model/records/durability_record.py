@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
 from enum import Enum
+from typing import Any
+
+import msgspec
 
 from services.model.keys import InstanceKey
 from services.model.value import Value
 
-__all__ = ["HELD", "NO_RECORD", "DurabilityRecord", "Protection"]
+__all__ = ["NO_RECORD", "DurabilityRecord", "Protection"]
 
-HELD = 1
-"""A special start time: the policy set the master read-only, and makes it writable as after a restart."""
+_STORED_START_IF_HELD = 1
+"""Stands for ``is_held`` in the stored ``started_at``, because earlier releases reject unknown fields."""
 
 
 class Protection(str, Enum):
@@ -34,9 +36,17 @@ class DurabilityRecord(Value, frozen=True, kw_only=True):
     is_cross_zone: bool = False
     """Whether only replicas in other data centers acknowledged, the last time that this was possible."""
     started_at: int = 0
-    """The master's start time when it was last seen writable, 0 if it never was, or `HELD`."""
+    """The master's start time when it was last seen writable. It is 0 if it never was, or is held."""
+    is_held: bool = False
+    """Whether the policy has set the master read-only, and will make it writable as after a restart."""
     releasing: tuple[InstanceKey, ...] = ()
     """The GTID replicas that have yet to reconnect by position to release commits, and return to GTID."""
+
+    def __post_init__(self) -> None:
+        # The store, the journal and the raft log all decode their records through the constructor.
+        if self.started_at == _STORED_START_IF_HELD:
+            msgspec.structs.force_setattr(self, "started_at", 0)
+            msgspec.structs.force_setattr(self, "is_held", True)
 
     @property
     def is_protected(self) -> bool:
@@ -51,11 +61,17 @@ class DurabilityRecord(Value, frozen=True, kw_only=True):
         return self.is_protected or (self.protection is Protection.PENDING and bool(self.replicas))
 
     @property
-    def is_held(self) -> bool:
-        return self.started_at == HELD
+    def stored_started_at(self) -> int:
+        return _STORED_START_IF_HELD if self.is_held else self.started_at
+
+    def stored_fields(self) -> dict[str, Any]:
+        """Return the fields in the form that every release reads. Each encoder of a record must use this."""
+        values = msgspec.structs.asdict(self) | {"started_at": self.stored_started_at}
+        del values["is_held"]
+        return values
 
     def to_json(self) -> str:
-        values = asdict(self)
+        values = msgspec.to_builtins(self.stored_fields())
         if not self.releasing:  # a node of an earlier release rejects unknown fields
             del values["releasing"]
         return json.dumps(values)

@@ -24,7 +24,7 @@ from services.model.durability_policy import (
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.cluster_record import Role
-from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
+from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.fitness import is_offline
@@ -275,7 +275,9 @@ class _PolicyPlanner:
             yield self._plan(
                 Transition.HOLD,
                 self._confirm_blocked(),
-                self._record_step(replace(record, protection=Protection.SUSPENDED, started_at=HELD)),
+                self._record_step(
+                    replace(record, protection=Protection.SUSPENDED, started_at=0, is_held=True)
+                ),
                 step(master, StepKind.CLOSE, what, options=ReadOnlyOptions(fences=True)),
                 step(master, semi_sync, "keep it read-only until a replica acknowledges"),
             )
@@ -342,7 +344,7 @@ class _PolicyPlanner:
         master, record = self._master, self._record
         count = min(configured_wait_count(master), len(self._now.reliable))
         needs_replicas = (
-            record.is_protected or master.semi_sync_master_enabled or record.started_at in (0, HELD)
+            record.is_protected or master.semi_sync_master_enabled or record.is_held or not record.started_at
         )
         gate = write_gate(WriteReason.RESTARTED, master, master, self._cluster)
         if not gate.is_granted or (needs_replicas and not count):

@@ -160,7 +160,7 @@ class Situation:
         if is_unprotected(master):
             record = replace(record, protection=Protection.SUSPENDED)
         if not master.read_only and has_restarted(master):
-            record = replace(record, started_at=master.started_at)
+            record = replace(record, started_at=master.started_at, is_held=False)
         if record.wait_count > self.count:  # a restart has reset it, or a DBA has lowered it
             full = max(record.full_count, record.wait_count) if self.has_rebooted else 0
             record = with_wait_count(record, self.count, full)

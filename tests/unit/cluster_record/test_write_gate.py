@@ -16,7 +16,7 @@ from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.records.cluster_record import ClusterKind
-from services.model.records.durability_record import HELD, DurabilityRecord, Protection
+from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
@@ -70,7 +70,7 @@ def test_a_master_that_a_dba_set_read_only_stays_read_only_after_a_restart():
         == site.failed_conditions(WriteReason.READ_ONLY_ROOT)
         == set()
     )
-    site.inventory.set_registered(key("m"), durability=DurabilityRecord(started_at=HELD))
+    site.inventory.set_registered(key("m"), durability=DurabilityRecord(is_held=True))
     assert site.failed_conditions() == set()
 
 

@@ -1,0 +1,50 @@
+"""A held master is stored as ``started_at`` 1 wherever a durability record is encoded."""
+
+from __future__ import annotations
+
+import pytest
+
+from services.leadership.replicated_store.agreed_changes import OPERATIONS
+from services.leadership.replicated_store.commands import decode, encode
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.durability_record import DurabilityRecord, Protection
+from services.monitoring.instance_json import instance_from_json, instance_to_json
+from services.planning.step_options import DurabilityOptions
+
+MASTER = InstanceKey("m", 3306)
+
+pytestmark = pytest.mark.parametrize(
+    ("record", "stored"),
+    [
+        pytest.param(DurabilityRecord(protection=Protection.SUSPENDED, is_held=True), 1, id="held"),
+        pytest.param(DurabilityRecord(protection=Protection.SUSPENDED, started_at=1700), 1700, id="not held"),
+    ],
+)
+
+
+def test_in_the_store_and_the_journal(record: DurabilityRecord, stored: int) -> None:
+    text = (
+        '{"protection": "suspended", "replicas": [], "wait_count": 1, "full_count": 0, '
+        f'"is_cross_zone": false, "started_at": {stored}}}'
+    )
+    assert record.to_json() == DurabilityOptions(record).encode() == text
+    assert DurabilityRecord.from_json(text) == DurabilityOptions.decode(text).record == record
+
+
+def test_in_the_raft_log(record: DurabilityRecord, stored: int) -> None:
+    command = (
+        '{"op":"durability.put","args":{"cluster_id":"c","master":{"hostname":"m","port":3306},'
+        f'"record":{{"protection":"suspended","started_at":{stored}}},"term":2}}}}'
+    ).encode()
+    assert encode(OPERATIONS["durability.put"], "c", MASTER, record, term=2) == command
+    assert decode(command)[1].arguments["record"] == record
+
+
+def test_in_a_stored_instance(record: DurabilityRecord, stored: int) -> None:
+    text = (
+        '{"key":{"hostname":"m","port":3306},"durability":{"protection":"suspended","replicas":[],'
+        f'"wait_count":1,"full_count":0,"is_cross_zone":false,"started_at":{stored},"releasing":[]}}}}'
+    )
+    assert instance_to_json(Instance(key=MASTER, durability=record)) == text
+    assert instance_from_json(text).durability == record
