@@ -55,9 +55,9 @@ class TopologyClient(ActorClient["TopologyActor"]):
     learn = _topology(lambda topology: topology.learn, seconds=2.0)
     view_of = _topology(lambda topology: topology.view_of, seconds=2.5)
 
-    async def leading(self, acts: bool, *, seconds: float = 2.0) -> str:
+    async def leading(self, is_leader: bool, *, seconds: float = 2.0) -> str:
         """Report whether this node is the leader, and return Topology's run id. Also checks liveness."""
-        return await self.call(lambda topology: topology.leading, seconds, acts)
+        return await self.call(lambda topology: topology.leading, seconds, is_leader)
 
     async def fresh_view_of(
         self, key: InstanceKey, others: tuple[InstanceKey, ...], *, heartbeat_seconds: float

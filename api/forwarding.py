@@ -144,12 +144,14 @@ def _to_change(
 
 async def _forward(node: Node, target: Target, change: ForwardedRequest) -> Reply:
     secrets = accepted_secrets(await node.forwarding_secret(), node.settings)
-    return await forward(target, change, secrets, still_acts=lambda: node.acting().node == target.node)
+    return await forward(target, change, secrets, is_still_leader=lambda: node.acting().node == target.node)
 
 
 async def is_leader_reachable(node: Node, prefix: str) -> bool:
     try:
-        return (await request_challenge(_leader(node, node.acting(), prefix), timeout=_CHECK_SECONDS)).acts
+        return (
+            await request_challenge(_leader(node, node.acting(), prefix), timeout=_CHECK_SECONDS)
+        ).is_leader
     except NodeError:
         return False
 

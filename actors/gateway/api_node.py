@@ -191,7 +191,7 @@ class ApiNode:
 
     def _require_leader(self) -> None:
         """Raise NotLeaderError unless this node is the leader. Only the leader can store changes."""
-        if not self._status.acts:
+        if not self._status.is_leader:
             holder = self.acting().node or "none"
             raise NotLeaderError(f"this node is not the leader (leader: {holder}); nothing was done")
 

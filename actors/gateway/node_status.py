@@ -53,7 +53,7 @@ class StatusTracker:
         self._first_seen = {row.token: self._first_seen.get(row.token, self._led_at) for row in lead.others}
 
     @property
-    def acts(self) -> bool:
+    def is_leader(self) -> bool:
         return boottime() < self._clock.local_deadline(self._lead)
 
     @property
@@ -66,7 +66,7 @@ class StatusTracker:
         raft = self._lead.raft
         if raft is not None:
             return bool(raft.leader) and raft.state != CANDIDATE
-        return self.acts or self._lead.holder not in ("", self._spec.node_id)
+        return self.is_leader or self._lead.holder not in ("", self._spec.node_id)
 
     def _no_leader_problem(self, raft: MemberStatus | None) -> str:
         """Describe the lack of a leader, or return "" if there is one or an election may still be running."""
@@ -138,7 +138,7 @@ class StatusTracker:
             token=self._spec.token,
             app_version=VERSION,
             db_backend=backend,
-            is_leader=self.acts,
+            is_leader=self.is_leader,
             active_node=self._leader_identity(me, raft),
             available_nodes=(me, *self._other_nodes(raft)),
             healthy=not problems,
@@ -156,7 +156,7 @@ class StatusTracker:
         """Return the leader's identity, with the times at which this node first and last saw it as leader."""
         if raft is not None:
             active = NodeIdentity(hostname=raft.leader)
-        elif self.acts:
+        elif self.is_leader:
             active = me
         elif self._lead.holder_row is not None:
             active = _identity(self._lead.holder_row)

@@ -118,7 +118,7 @@ class LeaderActor:
     def _require_leader(self) -> RunningLeader:
         """Return the running Leader if this node leads. Raises UnavailableError or NotLeaderError."""
         running = self._require_started()
-        if running.election_loop.mandate() is None:
+        if running.election_loop.lease() is None:
             holder = running.election.current_holder()
             raise NotLeaderError(
                 f"this node is not the leader (leader: {holder.node_id if holder else 'none'})"
@@ -169,10 +169,10 @@ class LeaderActor:
     async def operate(self, request: OperationRequest, dry_run: bool) -> OperationResult:
         """Run a requested operation, or only plan it if ``dry_run`` is set. Raises RefusedError."""
         running = self._require_leader()
-        mandate = running.election_loop.mandate()
-        if mandate is None:
+        lease = running.election_loop.lease()
+        if lease is None:
             raise NotLeaderError("this node is no longer the leader")
-        operation = running.healing.operate(request, mandate, dry_run=dry_run)
+        operation = running.healing.operate(request, lease, dry_run=dry_run)
         # The operation continues even if the caller disconnects.
         work = self._operations.start(translate_store_errors(operation))
         try:

@@ -18,7 +18,7 @@ from services.leadership.election.node_heartbeat import NodeHeartbeat
 from services.leadership.election.raft_election import RaftElection
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import UnavailableError
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.node.other_leaders import SecondLeaderDetector
 
 __all__ = ["ElectionEvents", "ElectionLoop"]
@@ -83,7 +83,7 @@ class ElectionEvents:
         return events
 
 
-class _ElectionMandate:
+class _ElectionLease:
     """This node's authority to change servers during one election term."""
 
     def __init__(self, election: Election, setup: str, term: int, holder: str) -> None:
@@ -128,12 +128,12 @@ class ElectionLoop:
         self._term = 0
         self._is_leader = asyncio.Event()  # reflects the last election step
 
-    def mandate(self) -> Mandate | None:
-        """Return the mandate for the current term, or None if this node is not the leader."""
+    def lease(self) -> LeaderLease | None:
+        """Return the lease for the current term, or None if this node is not the leader."""
         held = self.election.leadership()
         if held is None:
             return None
-        return _ElectionMandate(self.election, self._settings().SetupName, held.term, self._holder)
+        return _ElectionLease(self.election, self._settings().SetupName, held.term, self._holder)
 
     async def run(self) -> None:
         while True:
@@ -180,8 +180,8 @@ class ElectionLoop:
 
     async def report(self, seconds: float = _REPORT_SECONDS) -> None:
         """Send this node's leader status to Topology. Repeated every second in case Topology restarted."""
-        acts = self.mandate() is not None
-        self._links.events.set_topology_run(await self._links.topology.leading(acts, seconds=seconds))
+        is_leader = self.lease() is not None
+        self._links.events.set_topology_run(await self._links.topology.leading(is_leader, seconds=seconds))
 
     async def stand(self) -> bool:
         """Try to acquire the lease now, as it may have been released. Return whether this node holds it."""
@@ -190,4 +190,4 @@ class ElectionLoop:
         self.election.wake_up()
         with contextlib.suppress(asyncio.TimeoutError):
             await wait_for(self._is_leader.wait(), _ACQUIRE_SECONDS)
-        return self.mandate() is not None
+        return self.lease() is not None

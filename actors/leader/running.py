@@ -105,7 +105,7 @@ class RunningLeader:
         self.publishing = Publishing(
             store,
             settings,
-            acts=lambda: self._is_leader,
+            is_leader=lambda: self._is_leader,
             report=lambda text: links.events.report("masters", text, NO_KEY, ""),
         )
         self.observer = RecoveryObserver(links, settings, self.consider, self.publishing.proxysql.promoted)
@@ -113,7 +113,7 @@ class RunningLeader:
         self.coordinator = Coordinator(
             store,
             settings,
-            self.election_loop.mandate,
+            self.election_loop.lease,
             self.observer,
             (spec.hostname, spec.token),
             member_views=self._member_views,
@@ -126,7 +126,7 @@ class RunningLeader:
             store,
             lambda: webhook_policy(settings()),
             lambda text: links.events.report("hook", text, NO_KEY, ""),
-            acts=lambda: self._is_leader,
+            is_leader=lambda: self._is_leader,
             node=spec.hostname,
             view_of=links.topology.view_of,
             unstored=self.coordinator.unstored_detections,
@@ -189,11 +189,11 @@ class RunningLeader:
 
     @property
     def _is_leader(self) -> bool:
-        return self.election_loop.mandate() is not None
+        return self.election_loop.lease() is not None
 
     def consider(self, view: ClusterView) -> NotRecovered:
-        reasons, mandate = self.coordinator.consider(view), self.election_loop.mandate()
-        return reasons if mandate is None else (*reasons, *self.healing.consider(view, mandate))
+        reasons, lease = self.coordinator.consider(view), self.election_loop.lease()
+        return reasons if lease is None else (*reasons, *self.healing.consider(view, lease))
 
     def reloaded(self) -> None:
         self.publishing.masters.wake()
@@ -215,9 +215,9 @@ class RunningLeader:
 
     async def fence_deposed(self, instance: Instance) -> None:
         """Set a reachable deposed master read-only before anything else (failover rule 12)."""
-        mandate = self.election_loop.mandate()
-        if mandate is not None:
-            await self.healing.returning.answered(instance, mandate)
+        lease = self.election_loop.lease()
+        if lease is not None:
+            await self.healing.returning.answered(instance, lease)
 
     # periodic work
 

@@ -96,7 +96,7 @@ class TopologyActor:
 
     # for the Leader
 
-    async def leading(self, acts: bool) -> str:
+    async def leading(self, is_leader: bool) -> str:
         """Record whether this node is the leader, and return this actor's run id.
 
         Only the leader stores its observations. The call is made every second and doubles as a heartbeat.
@@ -104,9 +104,10 @@ class TopologyActor:
         running = self._started
         if running is not None:
             running.leader_signs.seen()
-            acts = acts and running.servers.store_sync.is_loaded  # the store may have been down at the start
-        if running is not None and running.servers.store_sync.acts != acts:
-            running.servers.store_sync.acts = acts
+            # The store may have been down at the start.
+            is_leader = is_leader and running.servers.store_sync.is_loaded
+        if running is not None and running.servers.store_sync.is_leader != is_leader:
+            running.servers.store_sync.is_leader = is_leader
             running.servers.inventory.evidence.clear_disputes()
             running.report_again()
         return self._run

@@ -237,7 +237,7 @@ class KnownServers:
         for before, key in changes.renamed:
             self._event("discovered", f"{before} is now known as {key}", key, "")
             await self.store_sync.renamed(before, key)
-        if changes.dropped and self.store_sync.acts:
+        if changes.dropped and self.store_sync.is_leader:
             with contextlib.suppress(StoreError):
                 await self.store_sync.forget(changes.dropped)
         if changes.renamed or changes.dropped:
@@ -262,7 +262,7 @@ class KnownServers:
         hours = self._settings().UnseenInstanceForgetHours
         if not hours:
             return
-        if not self.store_sync.acts:
+        if not self.store_sync.is_leader:
             await self.store_sync.clusters.forget_empty(time.monotonic(), 3600.0 * hours)  # resets the timers
             return
         limit = add_seconds(utc_now(), -3600.0 * hours)
@@ -277,7 +277,7 @@ class KnownServers:
         async def register(snapshot: SnapshotCluster) -> None:
             await self._leader.register(snapshot)
 
-        if self.store_sync.acts:
+        if self.store_sync.is_leader:
             now = time.monotonic()
             await regular.take_if_due(self.inventory.topology(now), self._settings(), now, register)
 

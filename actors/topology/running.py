@@ -84,7 +84,9 @@ class RunningTopology:
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
         self._leader = LeaderClient()
         self.findings = Findings(periodic.spawn, self.event, self._consider)
-        self._finding_hooks = FindingWebhooks(lambda: self.settings, self.event, acts=lambda: store_sync.acts)
+        self._finding_hooks = FindingWebhooks(
+            lambda: self.settings, self.event, is_leader=lambda: store_sync.is_leader
+        )
         self._finding_log = FindingLog(
             inventory,
             lambda: self.settings,
@@ -261,7 +263,7 @@ class RunningTopology:
 
     async def _untag_reinstalled(self) -> None:
         servers, is_empty = self.servers, partial(is_known_empty, login=login(self.settings))
-        if servers.store_sync.acts:
+        if servers.store_sync.is_leader:
             with contextlib.suppress(StoreError):  # the health check reports store errors
                 await untag_reinstalled(self._store, servers.now(), servers.inventory.registered, is_empty)
 

@@ -27,7 +27,7 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.exempt_accounts import ExemptAccounts
-from services.mysql.session import FencedSession, Mandate, MandateOverError
+from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication
 
 __all__ = ["STATE_QUERY", "CommitLock", "CommitLocks"]
@@ -52,11 +52,11 @@ class CommitLock:
     """Watches one old master. The switch runs the statement that takes the lock in ``session``."""
 
     def __init__(
-        self, session: FencedSession, exempt: ExemptAccounts, login: Login, mandate: Mandate
+        self, session: FencedSession, exempt: ExemptAccounts, login: Login, lease: LeaderLease
     ) -> None:
         self.session, self.key = session, session.key
         self.is_held = False
-        self.exempt, self._login, self._mandate = exempt, login, mandate
+        self.exempt, self._login, self._lease = exempt, login, lease
         self._at_switch: Row | None = None
         self._writers: set[str] = set()
         self._connected: set[str] = set()
@@ -73,10 +73,10 @@ class CommitLock:
         leased_at = time.monotonic()
         while time.monotonic() - leased_at < _LAPSE_SECONDS and not self.session.closed:
             await asyncio.sleep(_WATCH_SECONDS)
-            with suppress(MySQLError, MandateOverError):
+            with suppress(MySQLError, LeaseEndedError):
                 await self._kill_writers()
                 await self._let_replication_change()
-            if self._mandate.remaining_seconds() > 0:
+            if self._lease.remaining_seconds() > 0:
                 leased_at = time.monotonic()
         self.is_held = False
         self.session.abort()
@@ -107,7 +107,7 @@ class CommitLock:
     async def finish(self) -> str:
         """Release the lock once clients have left. Return what the server wrote since the switch, or ""."""
         deadline = time.monotonic() + _ROUTING_SECONDS
-        with suppress(MySQLError, MandateOverError):
+        with suppress(MySQLError, LeaseEndedError):
             await self._kill_writers()
         while self.is_held and self._has_writers() and time.monotonic() < deadline:
             quiet_at = self._attempted_at + _QUIET_SECONDS
@@ -137,7 +137,7 @@ class CommitLock:
     async def unlock(self) -> None:
         if not self.is_held:
             return
-        with suppress(MySQLError, MandateOverError):  # closing the session releases the lock too
+        with suppress(MySQLError, LeaseEndedError):  # closing the session releases the lock too
             for _ in range(_FINAL_KILLS):
                 if not await self._kill_writers():
                     break
@@ -189,12 +189,12 @@ class CommitLocks:
         self._locks: dict[InstanceKey, CommitLock] = {}
 
     async def open(
-        self, key: InstanceKey, exempt: ExemptAccounts, login: Login, mandate: Mandate, *, timeout: float
+        self, key: InstanceKey, exempt: ExemptAccounts, login: Login, lease: LeaderLease, *, timeout: float
     ) -> CommitLock:
         """Connect to the server without locking it yet. Raises the errors of ``FencedSession.open``."""
         await self.release(key)
-        session = await FencedSession.open_independent(key, login, mandate, timeout=timeout)
-        lock = self._locks[key] = CommitLock(session, exempt, login, mandate)
+        session = await FencedSession.open_independent(key, login, lease, timeout=timeout)
+        lock = self._locks[key] = CommitLock(session, exempt, login, lease)
         return lock
 
     def is_held(self, key: InstanceKey) -> bool:

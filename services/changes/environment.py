@@ -23,7 +23,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.connection import Login
-from services.mysql.session import FencedSession, Mandate
+from services.mysql.session import FencedSession, LeaderLease
 from services.planning.plan import Step
 from services.planning.timing import Timing
 
@@ -169,7 +169,7 @@ class Environment:
     """The sessions, journal, settings and state that are available to the steps of one change."""
 
     recovery_uid: str
-    mandate: Mandate
+    lease: LeaderLease
     sessions: Sessions
     login: Login
     journal: Journal
@@ -201,7 +201,7 @@ class Environment:
     ) -> JournalEntry:
         return JournalEntry(
             recovery_uid=self.recovery_uid,
-            term=self.mandate.term,
+            term=self.lease.term,
             step_no=number,
             kind=kind,
             instance=key,

@@ -21,7 +21,7 @@ from services.model.keys import InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import OPERATION, DeposedMaster, JournalEntry, Recovery
 from services.model.request_errors import NodeError
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.planning.operations.kinds import kind_of
 from services.policies.polling import login
 from services.policies.recovery import timing
@@ -46,12 +46,12 @@ class _NoCluster:
         raise AssertionError(f"a dry run must not call {name}")
 
 
-def dry_run_environment(settings: EffectiveSettings, mandate: Mandate) -> Environment:
+def dry_run_environment(settings: EffectiveSettings, lease: LeaderLease) -> Environment:
     """Return an environment that can change neither a server nor the store."""
     return Environment(
         recovery_uid="",
-        mandate=mandate,
-        sessions=Sessions(login(settings), mandate, timing(settings), dry_run=True),
+        lease=lease,
+        sessions=Sessions(login(settings), lease, timing(settings), dry_run=True),
         login=login(settings),
         journal=_NoJournal(),
         cluster=cast(ClusterStore, _NoCluster()),
@@ -67,7 +67,7 @@ class _ClusterInStore:
     observer: ChangeObserver
     journal: Journal
     recovery: Recovery
-    mandate: Mandate
+    lease: LeaderLease
     fence_seconds: float
     executed: Callable[[], str]
 
@@ -83,7 +83,7 @@ class _ClusterInStore:
             self._id,
             master=new,
             at=utc_now(),
-            term=self.mandate.term,
+            term=self.lease.term,
             deposed=deposed,
         )
         try:
@@ -112,7 +112,7 @@ class _ClusterInStore:
             key=key,
             deposed_at=now,
             until=add_seconds(now, self.fence_seconds),
-            term=self.mandate.term,
+            term=self.lease.term,
             recovery_uid=recovery_uid,
             executed_gtid_set=executed,
         )
@@ -145,7 +145,7 @@ class _ClusterInStore:
         return write_gate(WriteReason.ROLLBACK, master, master, view.with_strays).refusal
 
     async def store_durability(self, master: InstanceKey, record: DurabilityRecord) -> None:
-        await self.store.durability.put(self._id, master, record, term=self.mandate.term)
+        await self.store.durability.put(self._id, master, record, term=self.lease.term)
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +159,7 @@ class Environments:
         self,
         recovery: Recovery,
         settings: EffectiveSettings,
-        mandate: Mandate,
+        lease: LeaderLease,
         journal: Journal,
         executed: Callable[[], str],
     ) -> Environment:
@@ -172,18 +172,18 @@ class Environments:
             kind, name = ("operation", recovery.type) if is_requested else ("recovery", "recovery")
             self.observer.event(kind, f"{name} of {key}: {message}", key, entry.cluster_name)
 
-        base = dry_run_environment(settings, mandate)
+        base = dry_run_environment(settings, lease)
         return replace(
             base,
             recovery_uid=recovery.uid,
-            sessions=Sessions(base.login, mandate, base.timing),
+            sessions=Sessions(base.login, lease, base.timing),
             journal=journal,
             cluster=_ClusterInStore(
                 store=self.store,
                 observer=self.observer,
                 journal=journal,
                 recovery=recovery,
-                mandate=mandate,
+                lease=lease,
                 fence_seconds=float(settings.FenceOldMasterSeconds),
                 executed=executed,
             ),

@@ -31,12 +31,12 @@ ALL_ACTIONS = load_actions()
 _READ_STEPS = frozenset({StepKind.VERIFY})
 """Steps that change nothing, and therefore need no intent in the journal."""
 
-_RETRIED_AFTER_DISCONNECT = frozenset(StepKind) - {StepKind.OPEN} - NOT_REPEATED
-"""OPEN (make writable) is not retried, because a lost session may mean that another term has taken over."""
+_RETRIED_AFTER_DISCONNECT = frozenset(StepKind) - {StepKind.MAKE_WRITABLE} - NOT_REPEATED
+"""MAKE_WRITABLE is not retried, because a lost session may mean that another term has taken over."""
 
 _RETRIED_AT_THE_END = frozenset({StepKind.FORGET_SOURCE, StepKind.ATTACH_EXTERNAL})
 """A new master often stalls when its clients arrive, and nothing else would correct its channels later."""
-_NEED_COMMITS = frozenset({StepKind.DRAIN, StepKind.COVER, StepKind.OPEN})
+_NEED_COMMITS = frozenset({StepKind.DRAIN, StepKind.FETCH_MISSING, StepKind.MAKE_WRITABLE})
 """The steps of a promotion for which a takeover's lock on the server must be released."""
 _MAX_REPORTED_STEPS = 5
 
@@ -59,7 +59,7 @@ class Executor:
     async def run(self, steps: Sequence[Step]) -> dict[InstanceKey, str]:
         """Run the steps stage by stage and return ``failures``. Call ``flush`` to journal the last outcomes.
 
-        Raises StepFailedError, MandateOverError or a journal error, in which case later stages are not run.
+        Raises StepFailedError, LeaseEndedError or a journal error, in which case later stages are not run.
         """
         self.failures, self._postponed = {}, []
         for stage in stages_of(steps):
@@ -113,7 +113,7 @@ class Executor:
         except LostError:
             # A session can drop for unrelated reasons, such as a delayed keep-alive. Retrying is safe:
             # actions are idempotent, and the new session is refused if another term has taken over.
-            if step.kind not in _RETRIED_AFTER_DISCONNECT or self._env.mandate.remaining_seconds() <= 0:
+            if step.kind not in _RETRIED_AFTER_DISCONNECT or self._env.lease.remaining_seconds() <= 0:
                 raise
             await action(step, self._env)
 
@@ -139,7 +139,7 @@ class Executor:
     ) -> dict[InstanceKey, str]:
         """Undo the started steps, and return the servers that could not be restored, with the reasons.
 
-        A rollback is idempotent, so it journals no intents. Raises MandateOverError or a journal error.
+        A rollback is idempotent, so it journals no intents. Raises LeaseEndedError or a journal error.
         """
         undone, failures = {step.number: step for step in begun}, dict[InstanceKey, str]()
         for steps in stages_of(plan_rollback(begun, self._env.state.before, unreachable)):

@@ -34,7 +34,7 @@ from services.model.cluster import Cluster
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase, Recovery, ReportEvent
 from services.mysql.errors import MySQLError
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.store.errors import StoreError
 from services.store.journal import OpenRecovery
 from services.store.store import Store
@@ -121,15 +121,15 @@ def build_hook_context(
     )
 
 
-def stop_on_term_end(mandate: Mandate, stop_reason: StopReason) -> StopReason:
+def stop_on_term_end(lease: LeaderLease, stop_reason: StopReason) -> StopReason:
     """Wrap ``stop_reason`` to also stop when the term ends. The next term restarts the recovery and hooks."""
     over_since = math.inf
 
     def reason() -> str:
         nonlocal over_since
         now = time.monotonic()
-        over_since = math.inf if mandate.remaining_seconds() > 0 else min(over_since, now)
-        return f"term {mandate.term} is over" if now - over_since > _LAPSE_SECONDS else stop_reason()
+        over_since = math.inf if lease.remaining_seconds() > 0 else min(over_since, now)
+        return f"term {lease.term} is over" if now - over_since > _LAPSE_SECONDS else stop_reason()
 
     return reason
 
@@ -166,7 +166,7 @@ class ChangeHooks:
                 self._with_successor(successor) if kind is HookKind.PRE_GRACEFUL_TAKEOVER else self._facts,
                 self._env.journal.note,
                 to_the_end=False,
-                stop_reason=stop_on_term_end(self._env.mandate, stop_reason),
+                stop_reason=stop_on_term_end(self._env.lease, stop_reason),
             )
             if failures:
                 return "; ".join(failures)

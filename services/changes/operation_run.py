@@ -34,7 +34,12 @@ __all__ = ["OperationRun"]
 
 _ROLLBACK_KIND = "rollback"
 _NOT_ATOMIC = frozenset(
-    {StepKind.RESTART_RECEIVER, StepKind.RELEASE_WRITES, StepKind.ACKNOWLEDGE_RECEIVED, StepKind.CLOSE}
+    {
+        StepKind.RESTART_RECEIVER,
+        StepKind.RELEASE_WRITES,
+        StepKind.ACKNOWLEDGE_RECEIVED,
+        StepKind.SET_READ_ONLY,
+    }
 )
 
 
@@ -51,7 +56,7 @@ class OperationRun(Supervisor):
         """The plan that is being executed, or None until it is known."""
 
     async def run(self, plan: Plan, cluster: Sequence[Instance]) -> ChangeResult:
-        """Execute the plan. Resume it after MandateOverError, RecoveryInterruptedError or a journal error."""
+        """Execute the plan. Resume it after LeaseEndedError, RecoveryInterruptedError or a journal error."""
         env, keys = self._env, set(plan.servers)
         self.plan, self._cluster = plan, cluster
         touched = [server for server in cluster if server.key in keys]
@@ -99,7 +104,9 @@ class OperationRun(Supervisor):
             done = []  # the old master may have restarted and become writable again
         remaining = [step for step in plan.steps if step not in done and step.kind not in NOT_REPEATED]
         for step in remaining:  # the write gate's earlier approval may be out of date
-            if step.kind is StepKind.OPEN and (why := await self._env.cluster.why_not_reopen(step.instance)):
+            if step.kind is StepKind.MAKE_WRITABLE and (
+                why := await self._env.cluster.why_not_reopen(step.instance)
+            ):
                 return ChangeResult(errors=(f"it was interrupted and cannot be resumed safely: {why}",))
         return await self._run_steps(plan, remaining)
 

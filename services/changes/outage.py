@@ -62,7 +62,7 @@ def outage_seconds(started_at: str, explained: StoredExplanation, facts: Sequenc
             return next(
                 (float(fact.fields["seconds"]) for fact in facts if fact.code == NoteCode.PAUSE), run.took
             )
-    writable = next((run for run in reversed(done) if run.step.kind is StepKind.OPEN), None)
+    writable = next((run for run in reversed(done) if run.step.kind is StepKind.MAKE_WRITABLE), None)
     if writable is None:
         return None
     attached = sorted(run.began + run.took for run in done if run.step.kind is StepKind.REPOINT)

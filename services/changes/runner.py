@@ -45,7 +45,7 @@ from services.host.times import seconds_until, utc_now
 from services.integrations.publish.hook_context import HookContext
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase, Recovery
-from services.mysql.session import Mandate, MandateOverError
+from services.mysql.session import LeaderLease, LeaseEndedError
 from services.policies.recovery import hook_policy
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
 from services.store.store import Store
@@ -55,7 +55,7 @@ __all__ = ["ActiveChange", "ChangeRunner"]
 _SETTLE_SECONDS = 1.2
 """How long a new term delays its first change if any server neither responds nor refuses connections. A
 paused earlier Leader's session on that server expires after 1 s (``wait_timeout``)."""
-_INTERRUPTIONS = (ExecutionError, MandateOverError, StoreError)
+_INTERRUPTIONS = (ExecutionError, LeaseEndedError, StoreError)
 
 
 @dataclass(slots=True, eq=False)
@@ -138,18 +138,18 @@ class ChangeRunner:
         runs = (active.run for active in self._active.values() if active.run is not None)
         return next((run for run in runs if run.recovery.uid == uid and run.is_cancellable), None)
 
-    def start(self, change: Change, mandate: Mandate) -> ActiveChange:
+    def start(self, change: Change, lease: LeaderLease) -> ActiveChange:
         """Lock the cluster and start the change. Raises ClusterLockedError or ChangeRefusedError."""
         if self.observes_only:
             raise ChangeRefusedError(f"nothing was done: {OBSERVING}")
         active = ActiveChange(change, self.locks.acquire(change.cluster_ids, change.title, change.state))
-        return self._spawn(active, self._run(active, change, mandate))
+        return self._spawn(active, self._run(active, change, lease))
 
-    def resume(self, recovery: Recovery, resume: Resume, mandate: Mandate) -> ActiveChange:
+    def resume(self, recovery: Recovery, resume: Resume, lease: LeaderLease) -> ActiveChange:
         """Lock the cluster and resume an unfinished change from the store in the background."""
         lock = self.locks.acquire([recovery.analysis_entry.cluster_id], recovery.type, State.RESUMING)
         active = ActiveChange(None, lock)
-        return self._spawn(active, self._resume(active, recovery, resume, mandate))
+        return self._spawn(active, self._resume(active, recovery, resume, lease))
 
     async def stop(self) -> None:
         """Cancel all running changes and hooks. The next term resumes any that are unfinished."""
@@ -172,7 +172,7 @@ class ChangeRunner:
         active.task.add_done_callback(on_done)
         return active
 
-    async def _run(self, active: ActiveChange, change: Change, mandate: Mandate) -> Recovery:
+    async def _run(self, active: ActiveChange, change: Change, lease: LeaderLease) -> Recovery:
         def executed() -> str:
             subject = change.view.instance(change.subject)
             if subject is None:
@@ -180,11 +180,9 @@ class ChangeRunner:
             return (master_before_data_loss(subject) if describe_data_loss(subject, ()) else subject).executed
 
         async with change.scope():
-            recovery = await self._register(change, await change.confirm(), mandate)
+            recovery = await self._register(change, await change.confirm(), lease)
             active.lock.advance(State.PREPARING)
-            async with self._open_run(
-                active, recovery, mandate, change.hook_facts(recovery), executed
-            ) as run:
+            async with self._open_run(active, recovery, lease, change.hook_facts(recovery), executed) as run:
                 try:
                     await change.begin(run)
                     await self.settle(change.view)
@@ -199,7 +197,7 @@ class ChangeRunner:
         return ended
 
     async def _resume(
-        self, active: ActiveChange, recovery: Recovery, resume: Resume, mandate: Mandate
+        self, active: ActiveChange, recovery: Recovery, resume: Resume, lease: LeaderLease
     ) -> Recovery:
         # Reread under the lock: if the recovery has finished in the meantime, it must not be rolled back.
         still_open = {item.recovery.uid: item.journal for item in await self.store.journal.open_recoveries()}
@@ -209,16 +207,16 @@ class ChangeRunner:
         plans = read_plans(entries)
         facts = next((HookContext.from_json(plan.hook_facts) for plan in plans if plan.hook_facts), None)
         executed = next((plan.executed for plan in plans if plan.executed), "")
-        async with self._open_run(active, recovery, mandate, facts, lambda: executed) as run:
-            await run.journal.note(f"resumed in term {mandate.term}; it began in term {recovery.term}")
+        async with self._open_run(active, recovery, lease, facts, lambda: executed) as run:
+            await run.journal.note(f"resumed in term {lease.term}; it began in term {recovery.term}")
             return await self._conclude(run, await resume(run, entries))
 
-    async def _register(self, change: Change, registration: Registration, mandate: Mandate) -> Recovery:
+    async def _register(self, change: Change, registration: Registration, lease: LeaderLease) -> Recovery:
         recovery = Recovery(
             uid=f"{time.time_ns()}:{secrets.token_hex(32)}",
             analysis_entry=registration.entry,
             recovery_start_timestamp=utc_now(),
-            term=mandate.term,
+            term=lease.term,
             processing_node_hostname=self.hostname,
             processing_node_token=self._token,
             type=registration.type,
@@ -247,7 +245,7 @@ class ChangeRunner:
         self,
         active: ActiveChange,
         recovery: Recovery,
-        mandate: Mandate,
+        lease: LeaderLease,
         facts: HookContext | None,
         executed: Callable[[], str],
     ) -> AsyncIterator[ChangeRun]:
@@ -257,12 +255,12 @@ class ChangeRunner:
 
         entry, change, hooks = recovery.analysis_entry, active.change, None
         settings = settings_for(self._settings(), entry.cluster_name, entry.cluster_alias)
-        journal = StoreJournal(self.store, recovery.uid, mandate.term, before_changes)
+        journal = StoreJournal(self.store, recovery.uid, lease.term, before_changes)
         journal.tag_logs()
         if settings.Debug:
             key = entry.analyzed_instance_key
             journal.trace = lambda text: self.observer.event("debug", text, key, entry.cluster_name)
-        env = self._environments.of(recovery, settings, mandate, journal, executed)
+        env = self._environments.of(recovery, settings, lease, journal, executed)
         if change is not None and change.sessions is not None:
             env = replace(env, sessions=change.sessions)
         if facts is not None:
@@ -320,7 +318,7 @@ class ChangeRunner:
         facts = await run.hooks.post_hook_context(result)
         if facts is None:
             return lambda: None
-        term = run.env.mandate.term
+        term = run.env.lease.term
         await self.hooks.journal_intent(run.recovery, facts, term)
         return partial(self.hooks.start, run.recovery, facts, term, run.journal.note, ended=run.hooks.ended)
 
@@ -342,7 +340,7 @@ class ChangeRunner:
             run.recovery.uid,
             replace(outcome, successor_alias=run.hooks.alias_of(outcome.successor_key) if run.hooks else ""),
             at=utc_now(),
-            term=env.mandate.term,
+            term=env.lease.term,
             block_seconds=float(run.settings.RecoveryPeriodBlockSeconds) if conclusion.blocks else 0.0,
         )
         with suppress(StoreError):  # the outcome is stored, and the rest is only informational

@@ -10,7 +10,7 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
 from services.mysql.errors import ConnectError, LostError
-from services.mysql.session import FencedSession, Mandate
+from services.mysql.session import FencedSession, LeaderLease
 from services.mysql.standby import StandbyConnections
 from services.planning.timing import Timing
 
@@ -25,7 +25,7 @@ class Sessions:
     def __init__(
         self,
         login: Login,
-        mandate: Mandate,
+        lease: LeaderLease,
         timing: Timing,
         *,
         dry_run: bool = False,
@@ -34,7 +34,7 @@ class Sessions:
         self._standby = standby
         self._connect = FencedSession.open_for_reading if dry_run else FencedSession.open
         self._login = login
-        self._mandate = mandate
+        self._lease = lease
         self._timing = timing
         self._open: dict[InstanceKey, FencedSession] = {}
         self._connect_locks: dict[InstanceKey, asyncio.Lock] = {}
@@ -42,7 +42,7 @@ class Sessions:
         self._stopping: dict[InstanceKey, asyncio.Task[None]] = {}
         self._known: dict[InstanceKey, Instance] = {}
         self.is_connect_unanswered: Callable[[InstanceKey], bool] = lambda _key: False
-        """Returns whether a pending connection attempt has already exceeded the timeout that `dial` uses."""
+        """Returns whether a pending connection attempt has already exceeded the timeout of `reconnect`."""
 
     def register_instances(self, instances: Iterable[Instance]) -> None:
         """Register servers, so that replication statements name their channels where that is required."""
@@ -62,7 +62,7 @@ class Sessions:
             if session is None or session.closed:
                 timeout = timeout or self._timing.statement
                 session = await self._session_from_standby(key)
-                session = session or await self._connect(key, self._login, self._mandate, timeout=timeout)
+                session = session or await self._connect(key, self._login, self._lease, timeout=timeout)
                 self._open[key] = session
                 if key in self._known:
                     session.semi_sync_names = self._known[key].semi_sync_source_names
@@ -76,7 +76,7 @@ class Sessions:
         if connection is None:
             return None
         try:
-            return await FencedSession.on(connection, self._login, self._mandate, timeout=_STANDBY_SECONDS)
+            return await FencedSession.on(connection, self._login, self._lease, timeout=_STANDBY_SECONDS)
         except (LostError, ConnectError):
             return None
 
@@ -95,7 +95,9 @@ class Sessions:
         already unreachable gets the short timeout, because it would delay a failover.
         """
         keys = {
-            server.key: self._timing.dial if server.last_check_outcome is CheckOutcome.UNREACHABLE else None
+            server.key: self._timing.reconnect
+            if server.last_check_outcome is CheckOutcome.UNREACHABLE
+            else None
             for server in instances
         }
         opening = (self.on(key, timeout=timeout) for key, timeout in keys.items())
@@ -108,14 +110,14 @@ class Sessions:
         """Drop the error that `prepare` has deferred for a server, so that its first use connects again."""
         self._deferred_errors.pop(key, None)
 
-    async def dial(self, key: InstanceKey) -> FencedSession:
+    async def reconnect(self, key: InstanceKey) -> FencedSession:
         """Open a new session, with the short timeout, on a server that may be dead."""
         previous = self._open.pop(key, None)
         if previous is not None:
             await previous.close()
         if self.is_connect_unanswered(key):
             raise ConnectError(key, CheckOutcome.SILENT, "no response to an earlier connection attempt")
-        session = await self._connect(key, self._login, self._mandate, timeout=self._timing.dial)
+        session = await self._connect(key, self._login, self._lease, timeout=self._timing.reconnect)
         self._open[key] = session
         return session
 

@@ -1,6 +1,6 @@
 """Defines the errors that a step can raise. The rule numbers refer to docs/concepts/failover.md.
 
-A step can also raise ``services.mysql.session.MandateOverError``, after which the term makes no more changes.
+A step can also raise ``services.mysql.session.LeaseEndedError``, after which the term makes no more changes.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from services.model.durability_policy import is_excluded_from_automation, is_pen
 from services.model.keys import InstanceKey
 from services.mysql.active_clients import has_waiting_client
 from services.mysql.errors import MySQLError
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan
@@ -39,13 +39,13 @@ class DurabilityKeeper:
         self._operations, self._attempts = operations, attempts
         self._observed: dict[str, str] = {}
 
-    def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
+    def consider(self, view: ClusterView, lease: LeaderLease) -> NotRecovered:
         """Start any due plans in the background, and return why a restarted master stays read-only."""
         plan = self._next_plan(view)
         if self._runner.observes_only:
             self._report_skipped_plan(view, plan)
         elif plan is not None:
-            self._attempts.start(view.cluster.id, lambda: self._converge(view, mandate))
+            self._attempts.start(view.cluster.id, lambda: self._converge(view, lease))
         master = view.instance(view.cluster.master_key)
         if master is None or not master.is_last_check_valid or not is_pending_writable(master):
             return ()
@@ -66,11 +66,11 @@ class DurabilityKeeper:
         is_for_repair = plan.name == Transition.RECONNECT and not is_managed
         return "RecoverNonWriteableMaster" if is_for_repair else "DurabilityPolicy"
 
-    async def make_available(self, master: InstanceKey, mandate: Mandate) -> None:
+    async def make_available(self, master: InstanceKey, lease: LeaderLease) -> None:
         """Unblock a master before a server copies or reads it, as its commits may wait for that server."""
         view = await self._runner.observer.fresh_view_of(master)
         if view.cluster.master_key == master:
-            await self._converge(view, mandate, is_needed=True)
+            await self._converge(view, lease, is_needed=True)
 
     def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> Plan | None:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
@@ -107,7 +107,7 @@ class DurabilityKeeper:
         except MySQLError:
             return True
 
-    async def _converge(self, view: ClusterView, mandate: Mandate, *, is_needed: bool = False) -> None:
+    async def _converge(self, view: ClusterView, lease: LeaderLease, *, is_needed: bool = False) -> None:
         cluster, store = view.cluster, self._runner.store
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
@@ -137,7 +137,7 @@ class DurabilityKeeper:
                 is_paused=not self._coordinator.may_heal(cluster.id),
             )
             try:
-                await self._operations.run_planned(request, plan, view, view_of, mandate)
+                await self._operations.run_planned(request, plan, view, view_of, lease)
             except ChangeRefusedError:  # the runner has already reported the error
                 self._attempts.postpone(plan.id, _MAX_BACKOFF_SECONDS)
             else:

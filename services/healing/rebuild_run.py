@@ -36,7 +36,7 @@ from services.model.rejoin_state import rebuild_command
 from services.model.request_errors import NodeError, UnknownInstanceError
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
-from services.mysql.session import MandateOverError
+from services.mysql.session import LeaseEndedError
 from services.planning.plan import Plan, Step, in_sequence
 from services.planning.rejoin.delete_gate import Verdict, approval
 from services.planning.rejoin.rebuild import REBUILD, rejoin_with_own_channel
@@ -73,7 +73,7 @@ class RebuildRun(Supervisor):
         self._env = replace(run.env, supervisor=self)
         self._executor = Executor(self._env)
         self._cluster_lock: ClusterLock | None = None
-        self._term_is_over = stop_on_term_end(run.env.mandate, lambda: "")
+        self._term_is_over = stop_on_term_end(run.env.lease, lambda: "")
         self._no_failover_at = time.monotonic()
         self._is_copied = False
         self._looked_up_after = 0.0
@@ -86,14 +86,14 @@ class RebuildRun(Supervisor):
         return self._planner.deletion.has_begun
 
     async def run(self) -> ChangeResult:
-        """Execute the rebuild. It must be resumed after MandateOverError or a journal error."""
+        """Execute the rebuild. It must be resumed after LeaseEndedError or a journal error."""
         key, why = self._planner.target, ""
         for _ in range(_ATTEMPTS):
             try:
                 await self._attempt()
             except (StepFailedError, ChangeRefusedError) as error:
                 if self._term_is_over():
-                    raise MandateOverError(self._term_is_over()) from None
+                    raise LeaseEndedError(self._term_is_over()) from None
                 why = str(error)
                 await self._run.journal.note(why)
             else:
@@ -157,7 +157,7 @@ class RebuildRun(Supervisor):
             async with self._lock_cluster():
                 await self._prepare()
             await self._await_donor()  # the new plan may use a different donor
-            async with self._donors.reserve_donor(self._planner.plan.successor, self._env.mandate):
+            async with self._donors.reserve_donor(self._planner.plan.successor, self._env.lease):
                 cluster_id, target = self._planner.cluster_id, self._planner.target
                 async with self._runner.clients.draining_reader(cluster_id, target, self._run.journal.note):
                     await self._pass_delete_gate()

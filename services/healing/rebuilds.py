@@ -39,7 +39,7 @@ from services.model.records.recoveries import (
 )
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.operations.operation_change import conclusion_of, hooks_before, load_former_channels
 from services.operations.progress import request_entry, requested_by
 from services.operations.takeover_hooks import takeover_hook_context
@@ -115,7 +115,7 @@ class Rebuilds:
     async def request(
         self,
         request: OperationRequest,
-        mandate: Mandate,
+        lease: LeaderLease,
         *,
         dry_run: bool = False,
         is_automatic: bool = False,
@@ -134,10 +134,10 @@ class Rebuilds:
         await planner.poll()
         master = planner.view.instance(planner.view.cluster.master_key)
         if master is not None and master.may_be_waiting_for_ack and request.force and not dry_run:
-            await self.donors.unblock(master.key, mandate)
+            await self.donors.unblock(master.key, lease)
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
-        unchecked = await self._check_prerequisites(planner, mandate)
+        unchecked = await self._check_prerequisites(planner, lease)
         can_save = False
         if isinstance(planner, RewindPlanner):
             await self._precheck_rewind(planner, is_confirmed=request.force and not dry_run)
@@ -157,7 +157,7 @@ class Rebuilds:
         plan, change = planner.plan, _RebuildChange(self._runner, planner, self, request)
         async with self._registering:  # keeps concurrent requests from exceeding RebuildConcurrencyMax
             await self.deletions.check_pauses(planner.deletion, planner.view)
-            recovery = await _await_registration(self._runner.start(change, mandate))
+            recovery = await _await_registration(self._runner.start(change, lease))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
     async def _precheck_rewind(self, planner: RewindPlanner, *, is_confirmed: bool) -> None:
@@ -221,9 +221,9 @@ class Rebuilds:
         )
         return _planner_for(self._runner, deletion, is_former=former == cluster_id)
 
-    async def _check_prerequisites(self, planner: RebuildPlanner, mandate: Mandate) -> str:
+    async def _check_prerequisites(self, planner: RebuildPlanner, lease: LeaderLease) -> str:
         """Check the plugins, the grants and the replication account. Return a warning, or ""."""
-        env = dry_run_environment(self._runner.settings_of(planner.view), mandate)
+        env = dry_run_environment(self._runner.settings_of(planner.view), lease)
         env.sessions.register_instances(planner.view.instances)
         join = next(step for step in planner.plan.steps if step.kind is StepKind.REJOIN)
         try:

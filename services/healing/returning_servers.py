@@ -39,7 +39,7 @@ from services.model.rejoin_state import (
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.monitoring.cluster_identities import deposed_by_others
 from services.mysql.errors import MySQLError
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.operations.service import OperationService
 from services.planning.compatibility import why_settings_incompatible
 from services.planning.operations.request import OperationRequest
@@ -80,7 +80,7 @@ class ReturningServers:
         self._not_rewindable: deque[tuple[InstanceKey, str, int]] = deque(maxlen=_MAX_REMEMBERED)
         """The servers that are not examined again, each with its failover and its start time."""
 
-    async def answered(self, instance: Instance, mandate: Mandate) -> None:
+    async def answered(self, instance: Instance, lease: LeaderLease) -> None:
         """Fence a deposed master that is reachable again, before all else (failover rule 12)."""
         key = instance.key
         if self._runner.observes_only:
@@ -92,23 +92,23 @@ class ReturningServers:
         try:
             if instance.read_only and await self._rebuilds.is_running(key):
                 return  # CLONE needs super_read_only off
-            if not instance.read_only and await self._accept_failback(instance, mandate):
+            if not instance.read_only and await self._accept_failback(instance, lease):
                 return
-            examine = partial(record_proof, self._store, instance, mandate.term, views=self._observer)
-            message = await fence_deposed(instance, login(self._settings()), mandate, self._store, examine)
+            examine = partial(record_proof, self._store, instance, lease.term, views=self._observer)
+            message = await fence_deposed(instance, login(self._settings()), lease, self._store, examine)
         finally:
             self._fencing.discard(key)
         if message:
             self._observer.event("deposed", message, key, "")
             self._observer.changed((key,))
         elif is_fenced(instance) and not instance.is_replica and self._policies != {"none"}:
-            self._attempts.start(key, partial(self._try_rejoin, instance, mandate))
+            self._attempts.start(key, partial(self._try_rejoin, instance, lease))
 
-    async def _accept_failback(self, instance: Instance, mandate: Mandate) -> bool:
+    async def _accept_failback(self, instance: Instance, lease: LeaderLease) -> bool:
         """Accept a manual failback that no leader observed, because fencing would stop all writes."""
         clusters, key = self._store.clusters, instance.key
         deposals = [record for record in await clusters.deposed_masters() if record.key == key]
-        if not instance.registered_replicas or len(deposals) != 1 or deposals[0].term == mandate.term:
+        if not instance.registered_replicas or len(deposals) != 1 or deposals[0].term == lease.term:
             return False
         if (loss := await find_loss(self._store, instance)) is None:
             return False
@@ -134,7 +134,7 @@ class ReturningServers:
                     "observe", f"the deposed master {record.key} is back: {why}", record.key, ""
                 )
 
-    def consider(self, view: ClusterView, mandate: Mandate) -> None:
+    def consider(self, view: ClusterView, lease: LeaderLease) -> None:
         """Start background attempts to rejoin replicas that missed a failover or cannot read a relay log."""
         master = view.instance(view.cluster.master_key)
         if master is not None and master.is_last_check_valid and not view.cluster.is_fragment:
@@ -143,20 +143,20 @@ class ReturningServers:
                     needs_refetch(replica, master)
                     and self._runner.settings_of(view).RejoinPolicy in _AUTOMATIC
                 ):
-                    self._attempts.start(replica.key, partial(self._try_refetch, replica, master, mandate))
+                    self._attempts.start(replica.key, partial(self._try_refetch, replica, master, lease))
         for replica in stranded_replicas(view.cluster, view.instances) if self._policies & _AUTOMATIC else ():
             purged = None
             if not view.cluster.is_fragment and purged_logs_advice(
                 replica, view.instance(replica.master_key)
             ):
                 purged = Loss(cluster_id=view.cluster.id, master=view.cluster.master_key)
-            self._attempts.start(replica.key, partial(self._try_rejoin, replica, mandate, purged))
+            self._attempts.start(replica.key, partial(self._try_rejoin, replica, lease, purged))
 
     @property
     def _policies(self) -> set[str]:
         return values_in_use(self._settings(), "RejoinPolicy")
 
-    async def _try_refetch(self, replica: Instance, master: Instance, mandate: Mandate) -> None:
+    async def _try_refetch(self, replica: Instance, master: Instance, lease: LeaderLease) -> None:
         """Replace an unreadable relay log, once per position: a damaged binary log causes the same error."""
         key, longest_pause = replica.key, float(self._settings().RecoveryRetryMaxSeconds)
         try:
@@ -168,7 +168,7 @@ class ReturningServers:
             elif await was_refetched(self._store, replica):
                 reasons.append("it was already fetched again at this position")
             elif replica.is_last_check_valid:
-                await self.rejoin(OperationRequest(name=REJOIN, key=key, by=BY_POLICY), mandate)
+                await self.rejoin(OperationRequest(name=REJOIN, key=key, by=BY_POLICY), lease)
         except ChangeRefusedError as error:
             reasons = [str(error)]
         finally:
@@ -177,12 +177,12 @@ class ReturningServers:
             text = f"the unreadable relay log of {key} is not repaired automatically: {'; '.join(reasons)}"
             await self._report_once(text, key, master.cluster_name)
 
-    async def _try_rejoin(self, seen: Instance, mandate: Mandate, purged: Loss | None = None) -> None:
+    async def _try_rejoin(self, seen: Instance, lease: LeaderLease, purged: Loss | None = None) -> None:
         """Apply RejoinPolicy. ``purged`` replaces the failover record if the source purged required logs."""
         key, loss = seen.key, await find_loss(self._store, seen) or purged
         longest_pause = float(self._settings().RecoveryRetryMaxSeconds)
         try:
-            if loss is not None and await self._apply_policy(seen, loss, mandate):
+            if loss is not None and await self._apply_policy(seen, loss, lease):
                 self._reported.pop(key, None)
         except ChangeRefusedError as error:
             if isinstance(error, RebuildPausedError):
@@ -193,7 +193,7 @@ class ReturningServers:
         finally:
             self._attempts.postpone(key, longest_pause)
 
-    async def _apply_policy(self, seen: Instance, loss: Loss, mandate: Mandate) -> bool:
+    async def _apply_policy(self, seen: Instance, loss: Loss, lease: LeaderLease) -> bool:
         """Apply RejoinPolicy, and return whether the server has rejoined or is being rebuilt."""
         view = await self._observer.fresh_view_of(loss.master, (seen.key,))
         server, master = view.instance(seen.key), view.instance(loss.master)
@@ -210,13 +210,13 @@ class ReturningServers:
             master.external_channels and server.external_channels and server.executed != master.executed
         )
         if policy in _AUTOMATIC and server.is_last_check_valid and may_be_stuck:
-            await self._rebuilds.donors.unblock(master.key, mandate)
+            await self._rebuilds.donors.unblock(master.key, lease)
         if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
             return False
-        return await self._rejoin_or_advise(server, master, view, loss, mandate)
+        return await self._rejoin_or_advise(server, master, view, loss, lease)
 
     async def _rejoin_or_advise(
-        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
+        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, lease: LeaderLease
     ) -> bool:
         settings = self._runner.settings_of(view)
         policy, mismatch = (
@@ -230,19 +230,19 @@ class ReturningServers:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable and not mismatch:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
-            if policy == "rebuild" and not pauses and await self._copy_after_failed_rewind(server, mandate):
+            if policy == "rebuild" and not pauses and await self._copy_after_failed_rewind(server, lease):
                 return True
             if master.leftover_source == server.key:  # a rejoin or rebuild would remove that channel
                 pauses = [*pauses, leftover_channel_advice(master)]
             if pauses := [*pauses, *manual_changes(server, master)]:
                 raise RebuildPausedError(f"{'; '.join(pauses)}; {advice}")
             extra = extra_transactions(server, master)
-            if extra and settings.RejoinByRewind and await self._try_rewind(server, view, loss, mandate):
+            if extra and settings.RejoinByRewind and await self._try_rewind(server, view, loss, lease):
                 return True
             if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):
-                await self._release_old_master(server, master, view, mandate)
+                await self._release_old_master(server, master, view, lease)
                 try:
-                    await self._delete_and_rejoin(server, master, view, loss, mandate)
+                    await self._delete_and_rejoin(server, master, view, loss, lease)
                 except ChangeRefusedError as error:
                     known = replace(server, needs_accept_loss=isinstance(error, UnclonableError))
                     advice = rejoin_advice(known, master) if extra else rebuild_advice(known)
@@ -250,20 +250,20 @@ class ReturningServers:
                 return True
             # An interrupted reload has the GTIDs of a complete one, so only an operator can vouch for it.
             if not extra and not purged and not is_restored_master(server, master):
-                await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=BY_POLICY), mandate)
+                await self.rejoin(OperationRequest(name=REJOIN, key=server.key, by=BY_POLICY), lease)
                 self._attempts.succeeded(server.key)
                 return True
         await self._report_once(advice, server.key, view.cluster.name)
         return False
 
-    async def _copy_after_failed_rewind(self, server: Instance, mandate: Mandate) -> bool:
+    async def _copy_after_failed_rewind(self, server: Instance, lease: LeaderLease) -> bool:
         approved = await self._rebuilds.approval_of_failed_rewind(server) if server.is_half_rewound else ""
         if approved:
             request = OperationRequest(name=REBUILD, key=server.key, force=True, by=BY_POLICY)
-            await self._rebuilds.request(request, mandate, is_automatic=True, approved=approved)
+            await self._rebuilds.request(request, lease, is_automatic=True, approved=approved)
         return bool(approved)
 
-    async def _try_rewind(self, server: Instance, view: ClusterView, loss: Loss, mandate: Mandate) -> bool:
+    async def _try_rewind(self, server: Instance, view: ClusterView, loss: Loss, lease: LeaderLease) -> bool:
         """Start a rewind and return True, or report why the server needs a copy."""
         key = server.key
         if await self._rebuilds.is_running(key):
@@ -277,7 +277,7 @@ class ReturningServers:
             raise ChangeRefusedError("its last rewind failed or was cancelled, and will not be retried")
         try:
             request = OperationRequest(name=REWIND, key=key, force=True, by=BY_POLICY)
-            await self._rebuilds.request(request, mandate, is_automatic=True)
+            await self._rebuilds.request(request, lease, is_automatic=True)
         except NotRewindableError as error:
             self._not_rewindable.append((key, loss.recovery_uid, server.started_at))
             await self._report_once(str(error), key, view.cluster.name)
@@ -285,7 +285,7 @@ class ReturningServers:
         return True
 
     async def _release_old_master(
-        self, replica: Instance, master: Instance, view: ClusterView, mandate: Mandate
+        self, replica: Instance, master: Instance, view: ClusterView, lease: LeaderLease
     ) -> None:
         """Detach a replica that awaits a DBA, if it prevents the rebuild that blocked commits depend on."""
         is_blocked = master.semi_sync_master_enabled and not master.semi_sync_master_clients
@@ -299,10 +299,10 @@ class ReturningServers:
         )
         if is_blocked and is_wanted and is_in_way:
             request = OperationRequest(name="detach-replica", key=replica.key, by=BY_POLICY)
-            await self._operations.run(request, mandate, partial(self._observer.fresh_view_of, replica.key))
+            await self._operations.run(request, lease, partial(self._observer.fresh_view_of, replica.key))
 
     async def _delete_and_rejoin(
-        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, mandate: Mandate
+        self, server: Instance, master: Instance, view: ClusterView, loss: Loss, lease: LeaderLease
     ) -> None:
         """Rebuild the server, or discard only its relay log if that suffices. Both need the delete gate."""
         key, deletions = server.key, self._rebuilds.deletions
@@ -313,20 +313,20 @@ class ReturningServers:
         applied = without_relay_log(server)
         if not loss.recovery_uid or extra_transactions(applied, master) or needs_purged_logs(applied, master):
             request = OperationRequest(name=REBUILD, key=key, force=True, by=BY_POLICY)
-            await self._rebuilds.request(request, mandate, is_automatic=True)
+            await self._rebuilds.request(request, lease, is_automatic=True)
             return
         deletion = Deletion(target=key, cluster_id=loss.cluster_id, is_automatic=True, loss=loss)
         evidence = await deletions.examine(
-            deletion, view, NO_KEY, await self._replication_account(view, mandate)
+            deletion, view, NO_KEY, await self._replication_account(view, lease)
         )
         await deletions.decide(deletion, await self._observer.fresh_view_of(loss.master, (key,)), evidence)
         request = OperationRequest(
             name=REJOIN, key=key, argument=str(evidence.facts.saved or ""), by=BY_POLICY
         )
-        await self.rejoin(request, mandate)
+        await self.rejoin(request, lease)
 
-    async def _replication_account(self, view: ClusterView, mandate: Mandate) -> ReplicationAccount | None:
-        env = dry_run_environment(self._runner.settings_of(view), mandate)
+    async def _replication_account(self, view: ClusterView, lease: LeaderLease) -> ReplicationAccount | None:
+        env = dry_run_environment(self._runner.settings_of(view), lease)
         try:
             return await env.replication_account(await env.sessions.on(view.cluster.master_key))
         except MySQLError:
@@ -349,7 +349,7 @@ class ReturningServers:
         return any(record.key == request.key for record in await self._store.clusters.deposed_masters())
 
     async def rejoin(
-        self, request: OperationRequest, mandate: Mandate, *, dry_run: bool = False
+        self, request: OperationRequest, lease: LeaderLease, *, dry_run: bool = False
     ) -> OperationResult:
         """Rejoin a lost server to its cluster, or fix its errant GTIDs. Raises ChangeRefusedError."""
         key = request.key
@@ -367,9 +367,9 @@ class ReturningServers:
         if request.name == REJOIN and not dry_run:
             master = (await self._observer.fresh_view_of(loss.master)).instance(loss.master)
             if master is not None and master.may_be_waiting_for_ack:
-                await self._rebuilds.donors.unblock(master.key, mandate)
+                await self._rebuilds.donors.unblock(master.key, lease)
         resolved = replace(request, other=loss.master, argument=request.argument or loss.had)
-        result = await self._operations.run(resolved, mandate, view_of, dry_run=dry_run)
+        result = await self._operations.run(resolved, lease, view_of, dry_run=dry_run)
         if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:
             await end_downtime(self._store.registrations, key, "it has rejoined its cluster")
             self._observer.changed((key,))

@@ -26,7 +26,7 @@ from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
 from services.model.rejoin_state import rebuild_command
 from services.model.topology.aliases import REBUILDING
-from services.mysql.session import MandateOverError
+from services.mysql.session import LeaseEndedError
 from services.planning.operations.control_replication import disable_source_step
 from services.planning.plan import Step
 from services.planning.rejoin.delete_gate import approval
@@ -66,7 +66,7 @@ class RewindRun(RebuildRun):
                 await self._attempt()
             except (StepFailedError, ChangeRefusedError) as error:
                 if self._term_is_over():
-                    raise MandateOverError(self._term_is_over()) from None
+                    raise LeaseEndedError(self._term_is_over()) from None
                 await self._run.journal.note(why := str(error))
                 may_pass = isinstance(error, ServerFailedError) or StepKind.RESET_POSITION in self._done
             else:
@@ -132,7 +132,7 @@ class RewindRun(RebuildRun):
 
     async def _closing_steps(self) -> list[Step]:
         """Return the steps before the undo. A restart may have enabled semi-sync, for which it would wait."""
-        close, key = self._step(StepKind.CLOSE), self._planner.target
+        close, key = self._step(StepKind.SET_READ_ONLY), self._planner.target
         target = (await self._runner.observer.fresh_view_of(key)).instance(key)
         if target is None or not target.semi_sync_master_enabled:
             return [close]

@@ -13,7 +13,7 @@ from services.healing.durability_keeper import DurabilityKeeper
 from services.healing.rebuilds import Rebuilds
 from services.healing.returning_servers import ReturningServers
 from services.model.keys import NO_KEY, InstanceKey
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.operations.service import OperationService
 from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
@@ -43,28 +43,28 @@ class SelfHealing:
         self.rebuilds = Rebuilds(coordinator, self._keeper)
         self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
 
-    def consider(self, view: ClusterView, mandate: Mandate) -> NotRecovered:
+    def consider(self, view: ClusterView, lease: LeaderLease) -> NotRecovered:
         """Start any healing that is due. Call this after the coordinator, as recoveries take priority."""
-        self.returning.consider(view, mandate)
+        self.returning.consider(view, lease)
         master = view.instance(view.cluster.master_key)
         if master is not None and not view.cluster.is_fragment and is_master_again(master, view.instances):
             self._attempts.start((REBUILD, master.key), partial(self._abandon_rebuild, master.key))
-        return self._keeper.consider(view, mandate)
+        return self._keeper.consider(view, lease)
 
     async def operate(
-        self, request: OperationRequest, mandate: Mandate, *, dry_run: bool = False
+        self, request: OperationRequest, lease: LeaderLease, *, dry_run: bool = False
     ) -> OperationResult:
         """Run any requested operation, including a rebuild or a rejoin. Raises ChangeRefusedError."""
         if kind_of(request.name).driver is Driver.REBUILD:
-            return await self.rebuilds.request(request, mandate, dry_run=dry_run)
+            return await self.rebuilds.request(request, lease, dry_run=dry_run)
         if await self.returning.handles_request(request):
-            return await self.returning.rejoin(request, mandate, dry_run=dry_run)
+            return await self.returning.rejoin(request, lease, dry_run=dry_run)
         named = {request.other} - {NO_KEY}
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
             return await self._views.fresh_view_of(request.key, (*named, *others))
 
-        return await self._operations.run(request, mandate, view_of, dry_run=dry_run)
+        return await self._operations.run(request, lease, view_of, dry_run=dry_run)
 
     async def _abandon_rebuild(self, key: InstanceKey) -> None:
         self._attempts.postpone((REBUILD, key), _RETRY_SECONDS)

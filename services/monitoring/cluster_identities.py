@@ -65,7 +65,7 @@ def deposed_by_others(cluster_id: str, old: Instance) -> DeposedMaster:
 
 
 class ClusterIdentities:
-    """Maintains the cluster identities. Records are modified only if ``acts`` is set, i.e. on the leader.
+    """Maintains the cluster identities. Records are modified only while ``is_leader`` is set.
 
     ``save_polls`` is awaited before a manual promotion is recorded. Otherwise a node that crashed right after
     it would know the new master, but not its semi-sync settings or its replicas.
@@ -78,7 +78,7 @@ class ClusterIdentities:
         event: ReportEvent,
         save_polls: Callable[[], Awaitable[None]],
     ) -> None:
-        self.acts = False
+        self.is_leader = False
         self._store = store
         self._inventory = inventory
         self._event = event
@@ -114,7 +114,7 @@ class ClusterIdentities:
             promotions = self._promotions
             records = await self._store.clusters.load()
             deposed = await self._store.clusters.deposed_masters()
-        if not self.acts:
+        if not self.is_leader:
             await self._aliases.read()
         return StoredClusters(records, deposed, promotions)
 
@@ -124,9 +124,11 @@ class ClusterIdentities:
             return
         before = _replaced(self._deposed, self._records.values())
         self._deposed = (*stored.deposed, *self._still_assumed(stored))
-        known = self._records if self.acts else {}  # the leader deletes explicitly; others mirror the store
+        known = (
+            self._records if self.is_leader else {}
+        )  # the leader deletes explicitly; others mirror the store
         self._records = {**known, **{record.id: record for record in stored.records}}
-        if not self.acts:
+        if not self.is_leader:
             replaced = _replaced(stored.deposed, stored.records) - before
             fresh = [deposed for deposed in stored.deposed if deposed.key in replaced]
             self._apply_promotions(fresh)
@@ -175,7 +177,7 @@ class ClusterIdentities:
     async def identify(self, topology: Topology) -> None:
         """Assign an identity to each cluster that has none and whose master has been polled."""
         async with self._changing:  # concurrent reports must not create two identities for one cluster
-            roots = roots_without_identity(topology) if self.acts else ()
+            roots = roots_without_identity(topology) if self.is_leader else ()
             identified = {record.master_key for record in self._records.values()} if roots else set()
             new = [
                 root
@@ -250,7 +252,7 @@ class ClusterIdentities:
 
         Return the servers that became deposed or stopped being deposed.
         """
-        if not self.acts:
+        if not self.is_leader:
             return frozenset()
         async with self._changing:  # concurrent calls must not record a change twice
             before, has_new_aliases = self._deposed, self._aliases.take_over(topology)
@@ -340,7 +342,7 @@ class ClusterIdentities:
                 return ""  # the polls have shown the promotion first
             if why := why_cannot_follow_promotion(old, new, topology):
                 return why
-            if record is not None and self.acts:
+            if record is not None and self.is_leader:
                 await self._reinstate(new, old, topology)
                 await self._replace_master(record, old, new)
                 if self._records[record.id].master_key == new.key:
@@ -470,7 +472,7 @@ class ClusterIdentities:
 
     async def forget_empty(self, now: float, seconds: float) -> None:
         """On the leader, remove the clusters that have had no servers for ``seconds``. Raises StoreError."""
-        if not self.acts:
+        if not self.is_leader:
             self._empty.reset()
             return
         topology = self._inventory.topology(now)

@@ -29,9 +29,9 @@ class ClusterRecordSync:
         self._is_current = False
         self._lock = asyncio.Lock()
 
-    async def read(self, *, acts: bool) -> None:
+    async def read(self, *, is_leader: bool) -> None:
         """Load the records that changed in the store. The leader reads only once. Raises StoreError."""
-        if acts and self._is_current:
+        if is_leader and self._is_current:
             return
         async with self._lock:
             for cluster_id, text in (await self._store.load()).items():
@@ -41,7 +41,7 @@ class ClusterRecordSync:
                         self._tracker.adopt(cluster_id, decode_record(text))
                     except ValueError as error:  # the next polls rebuild the record
                         _log.warning("a cluster record is unreadable", cluster=cluster_id, reason=str(error))
-            self._is_current = acts
+            self._is_current = is_leader
 
     def mark_all_unsaved(self) -> None:
         self._tracker.unsaved.update(dict.fromkeys(self._tracker.records))
@@ -52,7 +52,7 @@ class ClusterRecordSync:
         if self._lock.locked():
             return
         try:
-            await self.read(acts=True)
+            await self.read(is_leader=True)
             async with self._lock:
                 batch, size = {}, 0
                 for cluster_id in islice(tracker.unsaved, _RECORDS_PER_WRITE):
@@ -75,7 +75,7 @@ class ClusterRecordSync:
 
     async def require(self, master: InstanceKey, gtids: str) -> None:
         """Add to a cluster's required GTIDs, and store its record at once. Raises StoreError."""
-        await self.read(acts=True)
+        await self.read(is_leader=True)
         async with self._lock:
             if cluster_id := self._tracker.require(master, gtids, time.monotonic()):
                 text = encode_record(self._tracker.records[cluster_id])

@@ -43,7 +43,7 @@ _WRITE_LAG_TOLERANCE = 20
 
 
 class StoreSync:
-    """Loads and saves the inventory. With a shared store, only the leader (``acts``) saves poll results.
+    """Loads and saves the inventory. With a shared store, only the leader (``is_leader``) saves poll results.
 
     With raft, every node saves poll results to its own store. The list of known servers is replicated: the
     leader proposes the servers that it discovers, and all members adopt them.
@@ -76,12 +76,12 @@ class StoreSync:
         self._writes = 0  # the store's write counter at the last read
 
     @property
-    def acts(self) -> bool:
-        return self.clusters.acts
+    def is_leader(self) -> bool:
+        return self.clusters.is_leader
 
-    @acts.setter
-    def acts(self, acts: bool) -> None:
-        self.clusters.acts = acts
+    @is_leader.setter
+    def is_leader(self, is_leader: bool) -> None:
+        self.clusters.is_leader = is_leader
 
     @property
     def last_error(self) -> str:
@@ -162,7 +162,7 @@ class StoreSync:
 
     async def renamed(self, before: InstanceKey, key: InstanceKey) -> None:
         """On the leader, store a server's new name. The other nodes read it from the store."""
-        if not self.acts:
+        if not self.is_leader:
             return
         try:
             await self.clusters.rename_master(before, key)
@@ -219,14 +219,14 @@ class StoreSync:
             half_rewound=half_rewound,
             backends=store.database.watched_among(watched),
         )
-        if self.acts:
+        if self.is_leader:
             topology = self._inventory.topology(time.monotonic())
             remaining = await update_lost_downtimes(
                 registrations.downtimes, topology, self._store.registrations, self._event
             )
             registrations = replace(registrations, downtimes=remaining)
         recoveries_enabled = await self._store.registrations.recoveries_enabled(utc_now())
-        if self._in_raft or not self.acts:
+        if self._in_raft or not self.is_leader:
             has_changed = self._mirror_stored_servers(await self._store.instances.keys())
         else:
             has_changed = self._add_seeds(await self._store.instances.unobserved())
@@ -235,7 +235,7 @@ class StoreSync:
         self.clusters.take_over(clusters, report=self.is_loaded)
         self._registrations = registrations
         self.apply_registrations(utc_now())
-        await self._cluster_records.read(acts=self.acts)
+        await self._cluster_records.read(is_leader=self.is_leader)
         return has_changed
 
     def _detect_replaced_store(self, writes: int | None) -> None:
@@ -259,7 +259,7 @@ class StoreSync:
 
     def apply_registrations(self, now: str) -> None:
         until, unrouted = self._unrouted
-        is_current = self.acts and time.monotonic() < until
+        is_current = self.is_leader and time.monotonic() < until
         replace(self._registrations, unrouted=unrouted if is_current else frozenset()).apply(
             self._inventory, now
         )
@@ -274,7 +274,7 @@ class StoreSync:
 
         Instances in ``moved`` have only new positions, so they are written only periodically.
         """
-        if not (self.acts or self._in_raft):
+        if not (self.is_leader or self._in_raft):
             return
         for instance in polled:
             if self._is_stored(instance.key):
@@ -288,7 +288,7 @@ class StoreSync:
         return is_agreed and key in self._inventory.instances
 
     async def save_cluster_records(self) -> None:
-        if self.acts:
+        if self.is_leader:
             await self._cluster_records.write()
 
     async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
@@ -296,7 +296,7 @@ class StoreSync:
 
     async def identify(self, topology: Topology) -> None:
         """Store new servers, and assign an identity to each cluster that has none."""
-        if self._in_raft and self.acts:
+        if self._in_raft and self.is_leader:
             async with self._proposing:
                 await self._propose_new_servers()
         await self.clusters.identify(topology)

@@ -41,7 +41,7 @@ from services.mysql.poll import HELLO, PolledServer
 from services.mysql.session_state import OWN_SQL_MODE
 from services.mysql.statement_kinds import STATEMENT_TAG
 
-__all__ = ["FencedSession", "Mandate", "MandateOverError", "NewerTermError"]
+__all__ = ["FencedSession", "LeaderLease", "LeaseEndedError", "NewerTermError"]
 
 _NEWER_TERMS_CHECKED = 64
 _HELD_BY_RIVAL, _HELD_BY_US = -1, -2
@@ -63,15 +63,15 @@ _STATEMENT_SECONDS = 1.5
 _SERVER_TIME = "CAST(SYSDATE(6) AS CHAR) AS server_time"
 
 
-class MandateOverError(Exception):
+class LeaseEndedError(Exception):
     """The leader's lease has expired, or would expire before the statement runs, so it was not executed."""
 
 
-class NewerTermError(MandateOverError):
+class NewerTermError(LeaseEndedError):
     """A leader with a newer term, or another leader with the same term, holds its lock on the server."""
 
 
-class Mandate(Protocol):
+class LeaderLease(Protocol):
     """A leader's authority to change servers: its term, and the time left on its lease by the local clock."""
 
     @property
@@ -98,33 +98,33 @@ class Mandate(Protocol):
         ...
 
 
-def _require_lease(mandate: Mandate, key: InstanceKey) -> float:
-    """Return the seconds left on the lease. Raises MandateOverError if it has expired."""
-    remaining = mandate.remaining_seconds()
+def _require_lease(lease: LeaderLease, key: InstanceKey) -> float:
+    """Return the seconds left on the lease. Raises LeaseEndedError if it has expired."""
+    remaining = lease.remaining_seconds()
     if remaining <= 0:
-        raise MandateOverError(f"{key}: the leader's lease has ended (term {mandate.term})")
+        raise LeaseEndedError(f"{key}: the leader's lease has ended (term {lease.term})")
     return remaining
 
 
 def _check_may_change(login: Login, key: InstanceKey) -> None:
     """Keep a login that may not change the server from acquiring the locks, which every change needs."""
     if login.observes_only:
-        raise MandateOverError(f"cannot change {key}: ObserveOnly is set")
+        raise LeaseEndedError(f"cannot change {key}: ObserveOnly is set")
     if endpoint_matches(login.external_sources, key):
         raise StatementError(key, "it matches ExternalSourceFilters, so it is never changed")
 
 
-def _lock_name(mandate: Mandate) -> str:
-    return f"orchestray:{mandate.setup}"
+def _lock_name(lease: LeaderLease) -> str:
+    return f"orchestray:{lease.setup}"
 
 
-def _lock_query(mandate: Mandate) -> str:
+def _lock_query(lease: LeaderLease) -> str:
     """Build the query that acquires the locks in order, stopping at the first one that is in use.
 
     Its single row shows whether a newer term is active, how far it got (``taken``), and the lock holders.
     """
-    lock, term = _lock_name(mandate), mandate.term
-    own = f"{lock}#{mandate.holder}"
+    lock, term = _lock_name(lease), lease.term
+    own = f"{lock}#{lease.holder}"
     newer = ", ".join(f"IS_USED_LOCK('{lock}:{term + n}')" for n in range(1, _NEWER_TERMS_CHECKED + 1))
     taken = f"IF(GET_LOCK('{lock}:{term}', 0), GET_LOCK('{lock}', 0), {_HELD_BY_RIVAL})"
     return (
@@ -156,7 +156,7 @@ class FencedSession:
     """The fenced session of one leadership term on one server. ``close`` releases its locks."""
 
     def __init__(
-        self, server: PolledServer, mandate: Mandate, login: Login, *, lock_holder: int | None = None
+        self, server: PolledServer, lease: LeaderLease, login: Login, *, lock_holder: int | None = None
     ) -> None:
         self.key = server.connection.key
         self.dialect: Dialect = server.dialect
@@ -165,9 +165,9 @@ class FencedSession:
         """The semi-sync source plugin's variable names that last worked, or are expected to work."""
         self._server = server
         self._connection = server.connection
-        self._mandate = mandate
+        self._lease = lease
         self._login = login
-        self._lock = _lock_name(mandate)
+        self._lock = _lock_name(lease)
         self._holder = "CONNECTION_ID()" if lock_holder is None else str(lock_holder)
         self._mutex = asyncio.Lock()
         self._clock: tuple[float, datetime] | None = None
@@ -176,28 +176,26 @@ class FencedSession:
 
     @classmethod
     async def open(
-        cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
+        cls, key: InstanceKey, login: Login, lease: LeaderLease, *, timeout: float = 1.0
     ) -> FencedSession:
         """Log in, kill any session of an older term, and acquire the locks.
 
-        Raises NewerTermError, MandateOverError, or the errors of ``services.mysql.errors``.
+        Raises NewerTermError, LeaseEndedError, or the errors of ``services.mysql.errors``.
         """
-        _require_lease(mandate, key)
-        return await cls.on(
-            await Connection.open(key, login, timeout=timeout), login, mandate, timeout=timeout
-        )
+        _require_lease(lease, key)
+        return await cls.on(await Connection.open(key, login, timeout=timeout), login, lease, timeout=timeout)
 
     @classmethod
     async def on(
-        cls, connection: Connection, login: Login, mandate: Mandate, *, timeout: float
+        cls, connection: Connection, login: Login, lease: LeaderLease, *, timeout: float
     ) -> FencedSession:
         """Start a session like ``open``, but on an authenticated connection, which the session then owns."""
         try:
-            _require_lease(mandate, connection.key)
+            _require_lease(lease, connection.key)
             _check_may_change(login, connection.key)
-            sql = f"{_FENCES}; {HELLO}; {_lock_query(mandate)}"
+            sql = f"{_FENCES}; {HELLO}; {_lock_query(lease)}"
             rows = await connection.query(sql, timeout=timeout)
-            session = cls(PolledServer(connection, rows[1][0]), mandate, login)
+            session = cls(PolledServer(connection, rows[1][0]), lease, login)
             await session._acquire_locks(rows[2][0], timeout)
         except BaseException:
             connection.abort()
@@ -207,24 +205,24 @@ class FencedSession:
 
     @classmethod
     async def open_for_reading(
-        cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
+        cls, key: InstanceKey, login: Login, lease: LeaderLease, *, timeout: float = 1.0
     ) -> FencedSession:
         """Open a session without locks. It disturbs no running change, and its guard blocks all writes."""
-        return cls(await PolledServer.connect(key, login, timeout=timeout), mandate, login)
+        return cls(await PolledServer.connect(key, login, timeout=timeout), lease, login)
 
     @classmethod
     async def open_independent(
-        cls, key: InstanceKey, login: Login, mandate: Mandate, *, timeout: float = 1.0
+        cls, key: InstanceKey, login: Login, lease: LeaderLease, *, timeout: float = 1.0
     ) -> FencedSession:
         """Open a session that later changes do not kill. Its guard checks the lease and a lock of its own.
 
         Raises the same errors as ``open``, and StatementError if the server already has such a session.
         """
-        _require_lease(mandate, key)
+        _require_lease(lease, key)
         _check_may_change(login, key)
-        name = f"{_lock_name(mandate)}:independent"
+        name = f"{_lock_name(lease)}:independent"
         server = await _connect_with_lock(key, login, name, _INDEPENDENT_FENCES, timeout)
-        session = cls(server, mandate, login)
+        session = cls(server, lease, login)
         session._lock, session._ping_task = name, asyncio.ensure_future(session._keep_alive())
         return session
 
@@ -235,7 +233,7 @@ class FencedSession:
         """
         server = await _connect_with_lock(self.key, self._login, f"{self._lock}:beside", _FENCES, timeout)
         holder = self._connection.thread_id
-        session = FencedSession(server, self._mandate, self._login, lock_holder=holder)
+        session = FencedSession(server, self._lease, self._login, lock_holder=holder)
         session._ping_task = asyncio.ensure_future(session._keep_alive())
         return session
 
@@ -270,9 +268,9 @@ class FencedSession:
         deadline, was_rivalled = time.monotonic() + _LOCK_WAIT_SECONDS, False
         while time.monotonic() < deadline:
             if row["newer"] is not None:
-                self._mandate.superseded(self.key)
+                self._lease.superseded(self.key)
                 raise NewerTermError(
-                    f"{self.key}: a leader with a newer term than {self._mandate.term} is active on it"
+                    f"{self.key}: a leader with a newer term than {self._lease.term} is active on it"
                 )
             if row["taken"] == 1:
                 self._set_clock(row)
@@ -281,20 +279,20 @@ class FencedSession:
             if row["taken"] != _HELD_BY_RIVAL:
                 await self._kill_session(row["ours" if row["taken"] == _HELD_BY_US else "holder"], timeout)
             elif was_rivalled:  # the first time, it may be this leader's own session releasing its locks
-                self._mandate.rivalled(self.key)
+                self._lease.rivalled(self.key)
                 raise NewerTermError(
-                    f"{self.key}: another leader with term {self._mandate.term} is active on it"
+                    f"{self.key}: another leader with term {self._lease.term} is active on it"
                 )
             was_rivalled = row["taken"] == _HELD_BY_RIVAL
             await asyncio.sleep(0.02)
-            row = (await self._connection.query(_lock_query(self._mandate), timeout=timeout))[0][0]
+            row = (await self._connection.query(_lock_query(self._lease), timeout=timeout))[0][0]
         raise StatementError(self.key, f"timed out waiting for another session to release {self._lock!r}")
 
     async def _kill_session(self, thread_id: int | None, timeout: float) -> None:
         """Kill a session that holds one of the locks, without waiting for it to exit."""
         if thread_id is None:
             return
-        _require_lease(self._mandate, self.key)
+        _require_lease(self._lease, self.key)
         with contextlib.suppress(StatementError):  # the session may already have exited
             kill = f"{self._comment('lock')} KILL {int(thread_id)}"
             await self._connection.query(kill, timeout=timeout)
@@ -349,7 +347,7 @@ class FencedSession:
     ) -> list[Row]:
         """Run modifying statements, each preceded by the guard, in one round trip within ``timeout`` seconds.
 
-        Returns the rows of ``then``, a read-only statement. Raises MandateOverError if the guard blocked a
+        Returns the rows of ``then``, a read-only statement. Raises LeaseEndedError if the guard blocked a
         statement, StatementError if the server rejected one, and LostError if it is unknown which ones ran.
         Execution stops at the first statement that is blocked or rejected.
         """
@@ -368,9 +366,7 @@ class FencedSession:
             verify = f"SELECT {self.dialect.is_read_only} AS read_only"
             rows = await self._guarded([*first, statement], deadline, step, timeout, then=verify)
         if flag(rows[0]["read_only"]):
-            raise MandateOverError(
-                f"{self.key}: the deadline passed before the server could be made writable"
-            )
+            raise LeaseEndedError(f"{self.key}: the deadline passed before the server could be made writable")
 
     async def set_read_only(self, *, step: str, timeout: float = _STATEMENT_SECONDS) -> None:
         """Set the server read-only, for privileged accounts too if the flavour supports it."""
@@ -411,7 +407,7 @@ class FencedSession:
         assert self._clock is not None
         read_at, server_time = self._clock
         now = time.monotonic()  # must precede the next line, because the process may be paused in between
-        remaining = _require_lease(self._mandate, self.key)
+        remaining = _require_lease(self._lease, self.key)
         deadline = server_time + timedelta(seconds=now - read_at + remaining)
         return deadline.isoformat(sep=" ", timespec="microseconds")
 
@@ -424,7 +420,7 @@ class FencedSession:
             return (await self._connection.query(sql, timeout=timeout))[-1]
 
     def _with_guards(self, statements: Sequence[str], deadline: str, step: str) -> list[str]:
-        _require_lease(self._mandate, self.key)
+        _require_lease(self._lease, self.key)
         guard = (
             f"{self.dialect.guard} IF(SYSDATE(6) < '{deadline}' AND "
             f"IS_USED_LOCK('{self._lock}') = {self._holder}, 1, (SELECT 1 UNION ALL SELECT 2))"
@@ -437,11 +433,11 @@ class FencedSession:
             yield
         except StatementError as error:
             if error.errno == _GUARD_FAILED:
-                raise MandateOverError(f"{self.key}: the leadership guard stopped step {step}") from None
+                raise LeaseEndedError(f"{self.key}: the leadership guard stopped step {step}") from None
             raise
 
     def _comment(self, step: str) -> str:
-        return f"{STATEMENT_TAG}{self._mandate.term} step={step} */"
+        return f"{STATEMENT_TAG}{self._lease.term} step={step} */"
 
     @contextlib.asynccontextmanager
     async def _exclusive_use(self) -> AsyncIterator[None]:

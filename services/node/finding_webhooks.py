@@ -23,15 +23,15 @@ class FindingWebhooks:
     """Sends only on the leader, and only with ``WebhookFindings``."""
 
     def __init__(
-        self, settings: Callable[[], Settings], event: ReportEvent, *, acts: Callable[[], bool]
+        self, settings: Callable[[], Settings], event: ReportEvent, *, is_leader: Callable[[], bool]
     ) -> None:
-        self._settings, self._acts = settings, acts
+        self._settings, self._is_leader = settings, is_leader
         self._webhooks = Webhooks(
             lambda: webhook_policy(settings()), lambda text: event("hook", text, NO_KEY, "")
         )
 
     def send(self, finding: Finding, cluster: Cluster, has_ended: bool) -> None:
-        if not self._settings().WebhookFindings or not self._acts() or finding.severity is Severity.INFO:
+        if not self._settings().WebhookFindings or not self._is_leader() or finding.severity is Severity.INFO:
             return
         change = FindingChange(
             id=uuid.uuid4().hex,

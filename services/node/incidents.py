@@ -45,7 +45,7 @@ class IncidentReporter:
         policy: Callable[[], WebhookPolicy],
         event: Callable[[str], None],
         *,
-        acts: Callable[[], bool],
+        is_leader: Callable[[], bool],
         node: str,
         view_of: Callable[[InstanceKey], Awaitable[ClusterView]] | None = None,
         unstored: Callable[[], frozenset[InstanceKey]] = frozenset,
@@ -56,14 +56,14 @@ class IncidentReporter:
         self._followed_at = 0.0
         self._store = store
         self._policy = policy
-        self._acts = acts
+        self._is_leader = is_leader
         self._node = node
         self._webhooks = Webhooks(policy, event)
         self._sent: dict[str, str] = {}
         """The time of each incident that was sent, by incident id and deduplication key."""
 
     async def step(self) -> None:
-        if not self._policy().is_used or not self._acts():
+        if not self._policy().is_used or not self._is_leader():
             self._sent.clear()
             return
         since = add_seconds(utc_now(), -_PERIOD_SECONDS)

@@ -46,6 +46,6 @@ async def _claims_leadership(row: NodeRow, settings: Settings) -> bool:
             prefix=settings.URLPrefix,
             tls=peer_tls_context(settings),
         )
-        return (await request_challenge(target, timeout=_ASK_SECONDS)).acts
+        return (await request_challenge(target, timeout=_ASK_SECONDS)).is_leader
     except (NodeError, OSError):
         return False

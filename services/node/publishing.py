@@ -36,7 +36,7 @@ class Publishing:
         store: Store,
         settings: Callable[[], Settings],
         *,
-        acts: Callable[[], bool],
+        is_leader: Callable[[], bool],
         report: Callable[[str], None],
     ) -> None:
         self._store, self._settings, self._report = store, settings, report
@@ -44,17 +44,20 @@ class Publishing:
         self._version = ""
         self.masters = CurrentMasters(self._confirm_writable)
         self.proxysql = ProxySQL(
-            settings, self.masters, acts=lambda: acts() and not settings().ObserveOnly, report=report
+            settings,
+            self.masters,
+            is_leader=lambda: is_leader() and not settings().ObserveOnly,
+            report=report,
         )
         self.key_values = MasterPublisher(
             self.masters,
             lambda: key_value_stores(settings()),
             lambda: settings().KVClusterMasterPrefix,
-            acts=acts,
+            is_leader=is_leader,
             report=report,
             with_readers=lambda: settings().PublishReaders,
         )
-        self._acts = acts
+        self._is_leader = is_leader
         self.webhooks = Webhooks(lambda: webhook_policy(settings()), report)
         self._announced: dict[str, frozenset[InstanceKey]] = {}
 
@@ -69,7 +72,7 @@ class Publishing:
 
     def _announce_readers(self) -> None:
         """Send a webhook for each changed set of readers. A new leader sends all of them."""
-        if not (self._settings().PublishReaders and self._acts()):
+        if not (self._settings().PublishReaders and self._is_leader()):
             self._announced.clear()
             return
         for cluster_id, master in self.masters.by_cluster().items():

@@ -115,7 +115,8 @@ class OperationChange(Change):
         """Return the servers to poll for a plan, including the semi-sync servers that decide its safety."""
         if isinstance(plan, Refusal):
             return {server.key for server in self._servers}
-        if any(step.kind is StepKind.OPEN for step in plan.steps):  # The write gate checks all members.
+        # The write gate checks all members.
+        if any(step.kind is StepKind.MAKE_WRITABLE for step in plan.steps):
             return {server.key for server in self._servers if not server.last_check_outcome.is_timeout}
         master = self.view.instance(self.view.cluster.master_key)
         if master is None or not master.semi_sync_master_enabled:

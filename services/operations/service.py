@@ -16,7 +16,7 @@ from services.changes.runner import ActiveChange
 from services.changes.saved_transactions import SaveError, TransactionSaver, report_saved
 from services.host.timeouts import wait_for
 from services.model.gtid import GtidSet
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
 from services.planning.operations.kinds import Driver
@@ -46,7 +46,7 @@ class OperationService:
         coordinator.resumption.register(Driver.OPERATION, partial(resume_operation, self._runner.store))
 
     async def run(
-        self, request: OperationRequest, mandate: Mandate, view_of: ViewOf, *, dry_run: bool = False
+        self, request: OperationRequest, lease: LeaderLease, view_of: ViewOf, *, dry_run: bool = False
     ) -> OperationResult:
         """Plan an operation and run it, or only check it in a dry run. Raises ChangeRefusedError."""
         view = await view_of(())
@@ -57,7 +57,7 @@ class OperationService:
         polled = request.key, request.other, *(replica.key for replica in view.replicas_of(request.key))
         await change.make_plan(polled, is_draft=not dry_run)
         if dry_run:
-            env = dry_run_environment(self._runner.settings_of(view), mandate)
+            env = dry_run_environment(self._runner.settings_of(view), lease)
             try:
                 await change.check(env, dry_run=True)
             finally:
@@ -65,7 +65,7 @@ class OperationService:
         elif change.plan.steps:
             unsaved = await self._save_errant(change)
             with suppress(AlreadyDoneError):
-                active = await self._start_when_unlocked(change, mandate)
+                active = await self._start_when_unlocked(change, lease)
                 try:
                     recovery = await active.result()
                 finally:
@@ -95,7 +95,7 @@ class OperationService:
         runner.observer.changed((lock.key,))
         await run.journal.note(error)
         with suppress(StoreError):
-            await runner.store.recoveries.fail(recovery.uid, (error,), term=run.env.mandate.term)
+            await runner.store.recoveries.fail(recovery.uid, (error,), term=run.env.lease.term)
         return error
 
     async def _save_errant(self, change: OperationChange) -> str:
@@ -114,21 +114,21 @@ class OperationService:
         return ""
 
     async def run_planned(
-        self, request: OperationRequest, draft: Plan, view: ClusterView, view_of: ViewOf, mandate: Mandate
+        self, request: OperationRequest, draft: Plan, view: ClusterView, view_of: ViewOf, lease: LeaderLease
     ) -> None:
         """Run an automatic operation without waiting for the cluster lock. Raises ChangeRefusedError."""
         change = OperationChange(self._runner, request, view, view_of)
         change.plan = draft
         with suppress(AlreadyDoneError):
-            await self._runner.start(change, mandate).result()
+            await self._runner.start(change, lease).result()
 
-    async def _start_when_unlocked(self, change: OperationChange, mandate: Mandate) -> ActiveChange:
+    async def _start_when_unlocked(self, change: OperationChange, lease: LeaderLease) -> ActiveChange:
         deadline = time.monotonic() + _LOCK_SECONDS
         while time.monotonic() < deadline:
             with suppress(ClusterLockedError):
-                return self._runner.start(change, mandate)
+                return self._runner.start(change, lease)
             await asyncio.sleep(_POLL_SECONDS)
-        return self._runner.start(change, mandate)
+        return self._runner.start(change, lease)
 
     async def _fail_over(
         self, request: OperationRequest, view: ClusterView, *, dry_run: bool

@@ -63,13 +63,13 @@ class Step:
     kind: StepKind
     instance: InstanceKey
     source: InstanceKey = NO_KEY
-    """The new source (COVER, REPOINT), the current source (DETACH), or the candidate (DEPOSE, FENCE)."""
+    """The new source (FETCH_MISSING, REPOINT), the current one (DETACH), or the candidate (DEPOSE, FENCE)."""
     source_name: str = ""
-    """For COVER and REPOINT, a registered host name to configure instead of the source's own."""
+    """For FETCH_MISSING and REPOINT, a registered host name to configure instead of the source's own."""
     gtid_set: str = ""
-    """The GTIDs that DRAIN or COVER must reach. For DIAL_OLD_MASTER, the candidate's GTIDs at that point."""
+    """The GTIDs that DRAIN or FETCH_MISSING must reach. For RECHECK_OLD_MASTER, those of the candidate."""
     by_position: bool = False
-    """GTID is not in use: DRAIN applies all complete transactions, and DIAL_OLD_MASTER compares no GTIDs."""
+    """Without GTID, DRAIN applies all complete transactions, and RECHECK_OLD_MASTER compares no GTIDs."""
     place: str = ""
     """Without GTID, the ``file:position`` where REPOINT starts or VERIFY expects the binary log to end."""
     semi_sync: SemiSync | None = None  # for SEMI_SYNC_SOURCE
@@ -138,7 +138,7 @@ def stages_of(steps: Iterable[Step]) -> list[list[Step]]:
 
 def point_of_no_return(steps: Sequence[Step]) -> Step:
     """Return the point of no return: the step that makes a server writable or, failing that, the DEPOSE."""
-    openings = [step for step in steps if step.kind is StepKind.OPEN]
+    openings = [step for step in steps if step.kind is StepKind.MAKE_WRITABLE]
     return (openings or [step for step in steps if step.kind is StepKind.DEPOSE])[-1]
 
 

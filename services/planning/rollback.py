@@ -37,7 +37,7 @@ _DESCRIPTIONS = {
     StepKind.RELEASE_WRITES: "release commits that wait for an acknowledgement",
 }
 _START_SQL = ApplierOptions(starts_applier=True)
-_APPLYING = frozenset({StepKind.DRAIN, StepKind.COVER, StepKind.EXECUTE_RETRIEVED})
+_APPLYING = frozenset({StepKind.DRAIN, StepKind.FETCH_MISSING, StepKind.EXECUTE_RETRIEVED})
 
 
 def plan_rollback(

@@ -74,13 +74,13 @@ class StepKind(str, Enum):
     # Failovers
     STOP_RECEIVER = "stop-receiver", ApplierOptions, _REPLICATION, Undo.THREADS
     DRAIN = "drain", ApplierOptions, _REPLICATION, Undo.NOTHING
-    COVER = "cover", NoOptions, _REPLICATION, Undo.SOURCE
-    CLOSE_MASTER = "close-master", NoOptions, _REPLICATION, Undo.WRITES
-    DIAL_OLD_MASTER = "dial-old-master", OldMasterOptions, _REPLICATION, Undo.WRITES
+    FETCH_MISSING = "cover", NoOptions, _REPLICATION, Undo.SOURCE
+    FENCE_LIVE_MASTER = "close-master", NoOptions, _REPLICATION, Undo.WRITES
+    RECHECK_OLD_MASTER = "dial-old-master", OldMasterOptions, _REPLICATION, Undo.WRITES
     SEMI_SYNC_SOURCE = "semi-sync-source", NoOptions, _REPLICATION, Undo.SEMI_SYNC_SOURCE
     FENCE = "fence", NoOptions, _REPLICATION, Undo.NOTHING
     DEPOSE = "depose", NoOptions, _REPLICATION, Undo.NOTHING
-    OPEN = "open", NoOptions, (Ability.READ_ONLY,), Undo.NOTHING
+    MAKE_WRITABLE = "open", NoOptions, (Ability.READ_ONLY,), Undo.NOTHING
     DETACH = "detach", NoOptions, _REPLICATION, Undo.NOTHING
     FORGET_SOURCE = "forget-source", NoOptions, (Ability.REPLICATION, Ability.RELOAD), Undo.NOTHING
     REPOINT = "repoint", RepointOptions, _REPLICATION, Undo.NOTHING
@@ -103,7 +103,7 @@ class StepKind(str, Enum):
     ACKNOWLEDGE_RECEIVED = "acknowledge-received", NoOptions, _REPLICATION, Undo.NOTHING
     START_REPLICATION = "start-replication", NoOptions, _REPLICATION, Undo.NOTHING
     STOP_REPLICATION = "stop-replication", NoOptions, _REPLICATION, Undo.THREADS
-    CLOSE = "close", ReadOnlyOptions, (Ability.READ_ONLY,), Undo.NOTHING
+    SET_READ_ONLY = "close", ReadOnlyOptions, (Ability.READ_ONLY,), Undo.NOTHING
     EXECUTE_RETRIEVED = "execute-retrieved", RelayLogOptions, _REPLICATION, Undo.THREADS
     RESTART_RECEIVER = "restart-receiver", NoOptions, _REPLICATION, Undo.NOTHING
     RESTART_APPLIER = "restart-applier", NoOptions, _REPLICATION, Undo.NOTHING

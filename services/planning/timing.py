@@ -12,7 +12,7 @@ __all__ = ["Timing"]
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    dial: float = 0.5  # a new connection to a server whose state is being checked
+    reconnect: float = 0.5  # a new connection to a server whose state is being checked
     statement: float = 1.5  # a single statement
     stop: float = 10.0  # STOP REPLICA, which blocks while the IO thread hangs in a connection attempt
     no_progress: float = 10.0  # a stalled SQL thread (ReasonableReplicationLagSeconds)

@@ -14,7 +14,7 @@ __all__ = ["group_primary_step", "writable_step"]
 
 def writable_step(gate: Verdict, what: str, *, is_switch: bool = False, **more: Any) -> Step:
     """Create the step that makes the server writable. A switch first sets the old master read-only."""
-    kind = StepKind.SWITCH if is_switch else StepKind.OPEN
+    kind = StepKind.SWITCH if is_switch else StepKind.MAKE_WRITABLE
     return _granted_step(gate, kind, what, **more)
 
 

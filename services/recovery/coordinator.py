@@ -25,7 +25,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, OPERATION, AnalysisEntry, AuditEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.watched_backend import backend_warning
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.recovery.cluster_ids import ClusterIds
 from services.recovery.detections import Detections
 from services.recovery.failover.change import FailoverContext, resume_failover
@@ -60,13 +60,13 @@ class Observer(ChangeObserver, SilenceObserver, Protocol):
 
 
 class Coordinator:
-    """Coordinates all recoveries on the leader's event loop. ``mandate`` returns None on a non-leader."""
+    """Coordinates all recoveries on the leader's event loop. ``lease`` returns None on a non-leader."""
 
     def __init__(
         self,
         store: Store,
         settings: Callable[[], Settings],
-        mandate: Callable[[], Mandate | None],
+        lease: Callable[[], LeaderLease | None],
         observer: Observer,
         node: tuple[str, str],
         *,
@@ -76,7 +76,7 @@ class Coordinator:
         """If ``member_views`` is given, a majority of the raft members must agree that a master is dead."""
         self._member_views = member_views or FailureQuorum.single_node(settings)
         self._store = store
-        self._mandate = mandate
+        self._lease = lease
         runner = self.runner = ChangeRunner(store, settings, observer, node, clients)
         self._preconditions = Preconditions(settings)
         self._reason_events = ReasonEvents(observer.event)
@@ -84,7 +84,7 @@ class Coordinator:
         self._cluster_ids = ClusterIds(store, settings, observer.identified, runner.states)
         self._dump_threads = StaleDumpThreads(settings, runner.locks, observer.event)
         self._ready = PreparedSessions(settings)
-        self._witnesses = Witnesses(store, settings, mandate, observer.event, runner.states)
+        self._witnesses = Witnesses(store, settings, lease, observer.event, runner.states)
         self._silent = SilentMasters(
             SilenceContext(store, settings, observer, runner.states, self._witnesses)
         )
@@ -138,11 +138,11 @@ class Coordinator:
 
     def consider(self, view: ClusterView) -> NotRecovered:
         """Start the cluster's due recoveries without waiting. Return why any others were not started."""
-        mandate, not_recovered = self._mandate(), []
+        lease, not_recovered = self._lease(), []
         current = tuple(
             entry for entry in view.findings if not self.runner.is_outdated(view, entry.analyzed_instance_key)
         )
-        may_prepare = mandate is not None and not self._preconditions.why_not_prepare(view)
+        may_prepare = lease is not None and not self._preconditions.why_not_prepare(view)
         if may_prepare and self.runner.observes_only:
             may_prepare = False
             self._report_silence(view)
@@ -154,13 +154,13 @@ class Coordinator:
             if why is None:
                 continue
             not_recovered.append((finding.analyzed_instance_key, why.for_finding()))
-            if mandate is not None:
+            if lease is not None:
                 self._reason_events.report(view, finding, why)
-        if mandate is not None:
+        if lease is not None:
             self._detections.consider(view, self._member_views.without_unconfirmed(current))
             if self._failovers.may_start(view) and may_prepare:
-                self._ready.consider(view, mandate)
-                self._dump_threads.consider(view, mandate)
+                self._ready.consider(view, lease)
+                self._dump_threads.consider(view, lease)
                 self._member_views.consider(view)
         failing = {finding.analyzed_instance_key for finding in view.findings if finding.actionable}
         healthy = {instance.key for instance in view.instances} - failing
@@ -181,12 +181,12 @@ class Coordinator:
 
     def _try_recover(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Start the recovery, or return why it cannot start. Return None if it is started or running."""
-        mandate = self._mandate()
-        if mandate is None:
+        lease = self._lease()
+        if lease is None:
             return self._preconditions.excluded(view, finding)
         why: NoRecoveryReason | None = AWAITS_POLL
         if not self.runner.is_outdated(view, finding.analyzed_instance_key):
-            why = self._handler_for(view, finding).consider(view, finding, mandate)
+            why = self._handler_for(view, finding).consider(view, finding, lease)
         if why is not None:
             self._polls.schedule(view, finding, why)
         return why
@@ -245,8 +245,8 @@ class Coordinator:
         self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest
     ) -> Recovery:
         """Run a requested recovery, skipping the automatic preconditions. Raises ChangeRefusedError."""
-        mandate = self._mandate()
-        if mandate is None:
+        lease = self._lease()
+        if lease is None:
             raise ChangeRefusedError("this node is not the leader")
         if not finding.actionable:
             why = "; ".join(finding.reasons)
@@ -261,7 +261,7 @@ class Coordinator:
         if view.unread:
             unread = ", ".join(map(str, view.unread))
             raise ChangeRefusedError(f"{unread} has not been polled yet: try again in a few seconds")
-        return await self._handler_for(view, finding).request(view, finding, request, mandate)
+        return await self._handler_for(view, finding).request(view, finding, request, lease)
 
     async def cancel(self, uid: str, by: str) -> bool:
         """Cancel an operation before its next step, or a recovery during its ``PreFailoverProcesses``.
@@ -300,7 +300,7 @@ class Coordinator:
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
         """Keep standby connections to these replicas while this node is allowed to recover their masters."""
         may_recover = (
-            self._mandate() is not None
+            self._lease() is not None
             and self._preconditions.recoveries_enabled
             and not self.runner.observes_only
         )
@@ -312,17 +312,17 @@ class Coordinator:
 
     async def resume_open(self) -> None:
         """Complete or void the changes left open by an earlier term or an interruption. Runs periodically."""
-        mandate = self._mandate()
-        if mandate is None:
+        lease = self._lease()
+        if lease is None:
             return
         if self.runner.observes_only:
             await self.synchronise()
             return
-        await self.runner.hooks.catch_up(mandate.term)
+        await self.runner.hooks.catch_up(lease.term)
         unfinished = await self._store.unfinished(utc_now())
         self._preconditions.take_over(unfinished.recoveries_off)
         for entry in unfinished.recoveries:
-            self.resumption.consider(entry.recovery, mandate)
+            self.resumption.consider(entry.recovery, lease)
         await self._witnesses.restore(unfinished.witnesses)  # may block on hung servers
 
     async def stop(self) -> None:

@@ -25,7 +25,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import Recovery
 from services.mysql.errors import ConnectError, MySQLError
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.recovery.detections import Detections
 from services.recovery.preconditions import Preconditions
 from services.recovery.reason_events import ReasonEvents
@@ -78,9 +78,9 @@ class RecoveryChange(Change):
         self.context, self.finding, self.request = context, finding, request
         self.is_automatic, self.skips_hooks = request.automatic, request.skip_hooks
 
-    def start(self, mandate: Mandate) -> ActiveChange:
+    def start(self, lease: LeaderLease) -> ActiveChange:
         """Start the recovery in the background. Raises ClusterLockedError if the cluster is locked."""
-        active = self.context.runner.start(self, mandate)
+        active = self.context.runner.start(self, lease)
         active.task.add_done_callback(partial(self._on_done, active))
         return active
 
@@ -131,7 +131,7 @@ class RecoveryChange(Change):
         if hook_seconds <= _RECHECK_AFTER_SECONDS:
             return
         try:
-            is_back = not await (await run.env.sessions.dial(self.subject)).is_read_only()
+            is_back = not await (await run.env.sessions.reconnect(self.subject)).is_read_only()
         except MySQLError as error:
             is_back = isinstance(error, ConnectError) and error.outcome.has_replied
         if is_back:

@@ -12,7 +12,7 @@ import structlog
 from services.changes.change import ChangeRun, Conclusion, Resume
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, Recovery
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.planning.operations.kinds import OPERATION_KINDS, Driver
 from services.recovery.recovery_change import RecoveryContext
 from services.store.errors import StoreError
@@ -34,21 +34,21 @@ class Resumption:
         """Use ``resume`` for every kind of operation that the driver runs."""
         self._resumers |= {name: resume for name, kind in OPERATION_KINDS.items() if kind.driver is driver}
 
-    def consider(self, recovery: Recovery, mandate: Mandate) -> None:
+    def consider(self, recovery: Recovery, lease: LeaderLease) -> None:
         if not self._preconditions.must_wait(_backoff_name(recovery)):
-            self._start(recovery, mandate)
+            self._start(recovery, lease)
 
-    async def resume_now(self, cluster_id: str, mandate: Mandate) -> None:
+    async def resume_now(self, cluster_id: str, lease: LeaderLease) -> None:
         """Resume the cluster's interrupted changes immediately, because they block any new change."""
         with suppress(StoreError):  # registering the next change reports the error
             for entry in await self._runner.store.journal.open_recoveries():
                 if entry.recovery.analysis_entry.cluster_id == cluster_id:
-                    self._start(entry.recovery, mandate)
+                    self._start(entry.recovery, lease)
 
-    def _start(self, recovery: Recovery, mandate: Mandate) -> None:
+    def _start(self, recovery: Recovery, lease: LeaderLease) -> None:
         with suppress(ClusterLockedError):  # usually the change is still running and holds the lock
-            active = self._runner.resume(recovery, self._resumers.get(recovery.type, _unknown_kind), mandate)
-            active.task.add_done_callback(partial(self._on_done, recovery, mandate.term))
+            active = self._runner.resume(recovery, self._resumers.get(recovery.type, _unknown_kind), lease)
+            active.task.add_done_callback(partial(self._on_done, recovery, lease.term))
 
     def _on_done(self, recovery: Recovery, term: int, task: asyncio.Task[Recovery]) -> None:
         entry = recovery.analysis_entry

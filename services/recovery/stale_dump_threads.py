@@ -19,7 +19,7 @@ from services.model.records.recoveries import ReportEvent
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import MySQLError
 from services.mysql.server_identity import resolved_name
-from services.mysql.session import FencedSession, Mandate, MandateOverError
+from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.policies.polling import login
 
@@ -38,24 +38,24 @@ class StaleDumpThreads:
         self._handled: dict[InstanceKey, float] = {}  # by replica: when it was last seen before the kill
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
-    def consider(self, view: ClusterView, mandate: Mandate) -> None:
+    def consider(self, view: ClusterView, lease: LeaderLease) -> None:
         """Start killing the stale dump threads on the cluster's master in the background."""
         master, cluster_id = view.instance(view.cluster.master_key), view.cluster.id
         if master is None or cluster_id in self._tasks:
             return
         absent = absent_but_connected_replicas(master, view.replicas_of(master.key))
         if any(self._handled.get(replica.key) != replica.seen_at for replica in absent):
-            task = self._tasks[cluster_id] = asyncio.ensure_future(self._kill(view, absent, mandate))
+            task = self._tasks[cluster_id] = asyncio.ensure_future(self._kill(view, absent, lease))
             task.add_done_callback(lambda _: self._tasks.pop(cluster_id))
 
-    async def _kill(self, view: ClusterView, absent: Sequence[Instance], mandate: Mandate) -> None:
+    async def _kill(self, view: ClusterView, absent: Sequence[Instance], lease: LeaderLease) -> None:
         master, names = view.cluster.master_key, ", ".join(str(replica.key) for replica in absent)
         others = [replica for replica in view.replicas_of(master) if replica not in absent]
         hosts, other_hosts = await asyncio.gather(_names_and_addresses(absent), _names_and_addresses(others))
         try:
             with self._locks.hold(view.cluster.id, f"the dump thread check for {names}"):
                 self._handled |= {replica.key: replica.seen_at for replica in absent}
-                session = await FencedSession.open(master, login(self._settings()), mandate)
+                session = await FencedSession.open(master, login(self._settings()), lease)
                 try:
                     threads = find_dump_threads(
                         await session.read("SHOW PROCESSLIST"), absent, hosts, other_hosts
@@ -66,7 +66,7 @@ class StaleDumpThreads:
                     await session.close()
         except ClusterLockedError:
             return  # the next view of the cluster arrives in a second
-        except (MySQLError, MandateOverError) as error:
+        except (MySQLError, LeaseEndedError) as error:
             outcome = f"its dump thread could not be killed: {error}"
         else:
             if not threads and all(await asyncio.gather(*map(self._has_returned, absent))):

@@ -22,15 +22,15 @@ _DEFAULT_STEP_MS = 10
 _STEP_MS = {
     StepKind.STOP_RECEIVER: 20,
     StepKind.DRAIN: 10,
-    StepKind.COVER: 40,
-    StepKind.DIAL_OLD_MASTER: 5,
+    StepKind.FETCH_MISSING: 40,
+    StepKind.RECHECK_OLD_MASTER: 5,
     StepKind.SEMI_SYNC_SOURCE: 5,
     StepKind.FENCE: 50,
     StepKind.DEPOSE: 5,
-    StepKind.OPEN: 10,
+    StepKind.MAKE_WRITABLE: 10,
     StepKind.REPOINT: 20,
 }
-_APPLY_STEPS = frozenset({StepKind.DRAIN, StepKind.COVER})
+_APPLY_STEPS = frozenset({StepKind.DRAIN, StepKind.FETCH_MISSING})
 """The steps in which a replica applies its whole relay log."""
 
 
@@ -42,7 +42,7 @@ def expected_ms(step: Step, servers: Mapping[InstanceKey, Instance]) -> int:
 
 def estimate_failover_ms(steps: Sequence[Step], servers: Mapping[InstanceKey, Instance]) -> int:
     """Estimate the time from master failure to a writable successor. A stage's steps run in parallel."""
-    opened = [step.stage for step in steps if step.kind is StepKind.OPEN]
+    opened = [step.stage for step in steps if step.kind is StepKind.MAKE_WRITABLE]
     last = opened[0] if opened else max((step.stage for step in steps), default=0)
     longest: defaultdict[int, int] = defaultdict(int)
     for step in steps:

@@ -35,6 +35,7 @@ class NodeState:
     version: str = ""
     is_this: bool = False
     acts: bool = False
+    """Whether it is the leader. The API field ``Acts`` takes its name from this one."""
     tone: str = "ok"
     sentence: str = ""
     minutes: tuple[Minute, ...] | None = None

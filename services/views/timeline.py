@@ -47,8 +47,8 @@ __all__ = ["Timeline", "build_timeline"]
 
 _PHASES = {
     StepKind.STOP_RECEIVER: "Freeze",
-    StepKind.CLOSE: "Close",
-    StepKind.OPEN: "Open",
+    StepKind.SET_READ_ONLY: "Close",
+    StepKind.MAKE_WRITABLE: "Open",
     StepKind.SWITCH: "Open",
     StepKind.VERIFY: "Verify",
     StepKind.DEPOSE: "Finish",

@@ -163,10 +163,10 @@ class ModelCluster:
                 assert server is not self or self.policy.may_continue, "it goes on alone under block"
                 server.waits = False
                 self.is_stuck = self.is_stuck and self.waits  # disabling semi-sync ends every wait
-            case StepKind.OPEN:
+            case StepKind.MAKE_WRITABLE:
                 assert self.waits or not self.record.is_held or self.policy.may_continue, "it commits alone"
                 self.read_only = False
-            case StepKind.CLOSE:
+            case StepKind.SET_READ_ONLY:
                 self.read_only, self.waits = True, False
             case StepKind.SEMI_SYNC_SOURCE_ON:
                 self.waits = True

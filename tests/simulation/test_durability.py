@@ -27,7 +27,7 @@ def test_every_transition_is_safe_when_interrupted_after_any_step(seeds):
         (Transition.SUSPEND, StepKind.RECORD_DURABILITY),
         (Transition.LOWER_COUNT, StepKind.RECORD_DURABILITY),
         (Transition.RESTORE, StepKind.SEMI_SYNC_SOURCE),
-        (Transition.REOPEN, StepKind.SEMI_SYNC_SOURCE),
+        (Transition.MAKE_WRITABLE, StepKind.SEMI_SYNC_SOURCE),
     ],
 )
 def test_the_simulation_catches_plan_steps_in_the_wrong_order(transition, postponed):

@@ -25,13 +25,13 @@ async def test_a_node_does_not_forget_servers_that_are_missing_from_an_older_sto
         inventory = Inventory(InventoryPolicy())
         store_sync = StoreSync(store, inventory, lambda kind, text, *_: messages.append(f"{kind}: {text}"))
         observe(inventory, master(), replica(NEW))
-        store_sync.acts = True
+        store_sync.is_leader = True
         await store_sync.identify(inventory.topology(1.0))
         (identity,) = await store.clusters.load()
         await store_instances(store, master(), replica(NEW))
         for _ in range(30):
             await store_instances(store, replica(OTHER))
-        store_sync.acts = False
+        store_sync.is_leader = False
         await store_sync.synchronise()
         assert set(inventory.instances) == {OLD, NEW, OTHER}
         mysql_server.execute(
@@ -42,14 +42,14 @@ async def test_a_node_does_not_forget_servers_that_are_missing_from_an_older_sto
         assert set(inventory.instances) == {OLD, NEW, OTHER}
         assert [message for message in messages if message.startswith("store: ")] != []
 
-        store_sync.acts = True  # as the new leader, the node writes everything back
+        store_sync.is_leader = True  # as the new leader, the node writes everything back
         await store_sync.identify(inventory.topology(1.0))
         assert [record.master_key for record in await store.clusters.load()] == [identity.master_key]
         store_sync.save(inventory.instances.values())
         await wait_until_async(lambda: _stores_exactly(store, {OLD, NEW, OTHER}), 10)
         await store_sync._writer.queue.close()
 
-        store_sync.acts = False  # servers that are removed from now on are forgotten as usual
+        store_sync.is_leader = False  # servers that are removed from now on are forgotten as usual
         await store_sync.synchronise()
         await store.instances.forget([OTHER])
         await store_sync.synchronise()

@@ -96,7 +96,7 @@ async def test_clusters_of_a_released_store_get_records_before_the_first_poll(
 ) -> None:
     inventory = Inventory(InventoryPolicy())
     sync = StoreSync(store, inventory, lambda *_: None)
-    sync.acts = True
+    sync.is_leader = True
     await sync.load()
     await sync.save_cluster_records()
     successor = InstanceKey(*recorded_reply("audit-recovery", release)[0]["SuccessorKey"].values())

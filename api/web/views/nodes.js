@@ -1,4 +1,4 @@
-/* The nodes of orchestray: which acts, which acted, and how well each polls the servers. */
+/* The nodes of orchestray: the leader, past leaders, and how well each polls the servers. */
 import { html } from '../kit.js';
 import { Curve, Mark } from '../marks.js';
 import { Failed, Named, Time, Waiting, useReading, useTitle } from '../parts.js';

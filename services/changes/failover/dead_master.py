@@ -117,7 +117,7 @@ class DeadMasterRecovery(Supervisor):
         """Stop the IO threads, rank the replicas and promote one. If ``is_alive``, fence the master first.
 
         ``read_strays`` returns the members outside the master's tree, once the IO threads are stopped.
-        After MandateOverError, RecoveryInterruptedError or a journal error, the recovery must be resumed.
+        After LeaseEndedError, RecoveryInterruptedError or a journal error, the recovery must be resumed.
         """
         self._policy = restrict_to_co_master(failed, replicas, policy)
         self._env.sessions.register_instances((*below, *replicas))
@@ -261,11 +261,15 @@ class DeadMasterRecovery(Supervisor):
             return await self._abandon(error="it was interrupted before a server was promoted")
         turning = point_of_no_return(steps)
         rest = [step for step in steps if step.number > turning.number]
-        what = "made writable" if turning.kind is StepKind.OPEN else "promoted"
+        what = "made writable" if turning.kind is StepKind.MAKE_WRITABLE else "promoted"
         is_done = any(
             entry.step_no == turning.number and entry.phase is JournalPhase.DONE for entry in entries
         )
-        if turning.kind is StepKind.OPEN and not is_done and not self._env.sessions.has_reached(master):
+        if (
+            turning.kind is StepKind.MAKE_WRITABLE
+            and not is_done
+            and not self._env.sessions.has_reached(master)
+        ):
             what = f"possibly {what}"
         await self._env.journal.note(f"{master} was {what} before the interruption: completing the recovery")
         for key in await externally_moved_replicas(self._env, steps):
@@ -304,13 +308,13 @@ class DeadMasterRecovery(Supervisor):
         try:
             failures = await self._executor.run([step for step in plan.steps if step.stage <= opening])
         except StepFailedError as error:
-            if error.step.kind is not StepKind.OPEN or isinstance(error, StillReadOnlyError):
+            if error.step.kind is not StepKind.MAKE_WRITABLE or isinstance(error, StillReadOnlyError):
                 raise
             # The statement may have taken effect. Only a new session, which kills this one, can find out.
             unknown = f"it is unknown whether {plan.successor} is writable: {error}"
             raise RecoveryInterruptedError(unknown) from None
         text = f"{plan.successor} is writable"
-        if turning.kind is not StepKind.OPEN:
+        if turning.kind is not StepKind.MAKE_WRITABLE:
             why = "the cluster was read-only" if self._policy.apply_promotion else _STAYS_READ_ONLY
             text = f"{plan.successor} is the master, but was not made writable: {why}"
         elif self._frozen.failed.read_only:
@@ -389,7 +393,7 @@ class DeadMasterRecovery(Supervisor):
             participants=tuple(sorted(participants)),
             errors=tuple(errors),
             verified=verified,
-            opened=turning.kind is StepKind.OPEN,
+            opened=turning.kind is StepKind.MAKE_WRITABLE,
             warning=self._env.state.closed.get(successor, ""),
         )
 

@@ -18,7 +18,7 @@ from services.model.transactions import TransactionSet
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.session import FencedSession, Mandate, MandateOverError
+from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.store.store import Store
 
 __all__ = ["fence_deposed"]
@@ -29,7 +29,7 @@ _QUERY_SECONDS = 1.0
 async def fence_deposed(
     instance: Instance,
     login: Login,
-    mandate: Mandate,
+    lease: LeaderLease,
     store: Store,
     examine: Callable[[FencedSession, str], Awaitable[None]] | None = None,
 ) -> str:
@@ -47,7 +47,7 @@ async def fence_deposed(
     if not first and is_fenced(instance) and not receiving:
         return ""
     try:
-        session = await FencedSession.open(instance.key, login, mandate)
+        session = await FencedSession.open(instance.key, login, lease)
         try:
             if not is_fenced(instance):
                 await fence(session, step="deposed")
@@ -60,7 +60,7 @@ async def fence_deposed(
             executed = await executed_on(session)
         finally:
             await session.close()
-    except (MySQLError, MandateOverError) as error:
+    except (MySQLError, LeaseEndedError) as error:
         return f"{instance.key} is deposed and reachable again, but could not be made read-only: {error}"
     if not first:
         return (

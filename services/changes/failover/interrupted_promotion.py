@@ -27,7 +27,7 @@ async def promoted_candidate(
     steps: Sequence[Step],
     is_forced: Callable[[], bool],
 ) -> InstanceKey | None:
-    if opening := [entry for entry in entries if entry.kind == StepKind.OPEN.value]:
+    if opening := [entry for entry in entries if entry.kind == StepKind.MAKE_WRITABLE.value]:
         is_replaceable = _is_replaceable(steps, opening[-1].step_no)
         return await _writable_candidate(env, failed, opening[-1], is_forced, is_replaceable=is_replaceable)
     if not any(entry.kind == StepKind.DEPOSE.value for entry in entries):
@@ -47,7 +47,7 @@ def _is_replaceable(steps: Sequence[Step], opening: int) -> bool:
         or (step.semi_sync is not None and step.semi_sync.timeout_ms >= LOSSLESS_TIMEOUT_MS)
         for step in steps
     )
-    candidate_has = [step.gtid_set for step in steps if step.kind is StepKind.DIAL_OLD_MASTER][-1:]
+    candidate_has = [step.gtid_set for step in steps if step.kind is StepKind.RECHECK_OLD_MASTER][-1:]
     return any(not is_lossless or step.gtid_set in candidate_has for step in followers)
 
 

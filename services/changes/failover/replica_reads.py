@@ -157,9 +157,9 @@ async def wait_semi_sync_resumed(env: Environment, server: Instance) -> bool:
     """
     query = f"SHOW GLOBAL STATUS LIKE '{server.semi_sync_replica_names.replica_status}'"
     deadline = time.monotonic() + _RESTART_SECONDS
-    while time.monotonic() < deadline and env.mandate.remaining_seconds() > 0:
+    while time.monotonic() < deadline and env.lease.remaining_seconds() > 0:
         with suppress(MySQLError):
-            connection = await Connection.open(server.key, env.login, timeout=env.timing.dial)
+            connection = await Connection.open(server.key, env.login, timeout=env.timing.reconnect)
             try:
                 (rows,) = await connection.query(query, timeout=env.timing.statement)
             finally:

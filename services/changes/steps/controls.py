@@ -175,7 +175,7 @@ async def restart_applier(step: Step, env: Environment) -> None:
     await _wait_running(step, env, session, "Replica_SQL_Running")
 
 
-@implements(StepKind.CLOSE)
+@implements(StepKind.SET_READ_ONLY)
 async def make_read_only(step: Step, env: Environment) -> None:
     session, options = await env.sessions.on(step.instance), step.options_as(ReadOnlyOptions)
     if options.fences:

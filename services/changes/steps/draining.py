@@ -52,11 +52,11 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
         channel = await channel_of(session)
         if channel is None:
             raise StepFailedError(step, "it no longer has a replication channel")
-        covering = step.kind is StepKind.COVER
-        if covering and await retry_with_public_key(step, env, session, channel):
+        is_fetching = step.kind is StepKind.FETCH_MISSING
+        if is_fetching and await retry_with_public_key(step, env, session, channel):
             continue
         has_failed = channel["Replica_IO_Running"] == "No" and int(channel["Last_IO_Errno"])
-        if covering and (has_failed or int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS):
+        if is_fetching and (has_failed or int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS):
             raise StepFailedError(step, f"it cannot read from {step.source}: {channel['Last_IO_Error']!r}")
         if int(channel["Last_SQL_Errno"]):
             why = without_passwords(str(channel["Last_SQL_Error"]))
@@ -65,14 +65,14 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
             await env.sessions.stopped(step.instance)  # a START waits for a STOP
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True
-        if not covering and time.monotonic() - began > env.timing.drain_within:
+        if not is_fetching and time.monotonic() - began > env.timing.drain_within:
             late = f"it has not applied its relay log after {env.timing.drain_within:g} s"
             setting = " (FailMasterPromotionIfSQLThreadNotUpToDate)" if step.kind is StepKind.DRAIN else ""
             raise NoProgressError(step, late + setting)
         applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
         if await progress.has_ended(f"{applied} {read_position(channel)}"):
             patience = f"for {env.timing.no_progress:g} s"
-            if covering and channel["Replica_IO_Running"] != "Yes":
+            if is_fetching and channel["Replica_IO_Running"] != "Yes":
                 raise StepFailedError(step, f"it could not connect to {step.source} {patience}")
             raise NoProgressError(step, f"its SQL thread made no progress {patience}")
         await env.supervisor.reconsider(step, time.monotonic() - began)

@@ -25,7 +25,7 @@ from services.planning.step_kinds import StepKind
 _CONNECT_ATTEMPTS = 3
 
 
-@implements(StepKind.CLOSE_MASTER)
+@implements(StepKind.FENCE_LIVE_MASTER)
 async def fence_live_master(step: Step, env: Environment) -> None:
     replicas = [server for key, server in env.state.before.items() if key != step.instance]
     if isinstance(empty_set_for(Instance(key=step.instance), replicas), LogPrefix):
@@ -34,7 +34,7 @@ async def fence_live_master(step: Step, env: Environment) -> None:
         )
     for _ in range(_CONNECT_ATTEMPTS):
         try:
-            session = await env.sessions.dial(step.instance)
+            session = await env.sessions.reconnect(step.instance)
             executed = str(await fence_and_read(step, env, session))
         except LostError:
             continue

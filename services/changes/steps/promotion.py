@@ -39,7 +39,7 @@ from services.mysql.column_values import flag
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
 from services.mysql.instance_from_rows import apply_master_settings, apply_semi_sync
 from services.mysql.poll_queries import CLOSING_SETTINGS_QUERY, SEMI_SYNC_VARIABLES
-from services.mysql.session import FencedSession, MandateOverError
+from services.mysql.session import FencedSession, LeaseEndedError
 from services.planning.fitness import closed_warning
 from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
@@ -85,9 +85,9 @@ async def stop_receiver(step: Step, env: Environment) -> None:
     statement, number = session.dialect.stop_receiver, str(step.number)
     try:
         if (known := env.state.ahead.with_stop.pop(step.instance, None)) is None:
-            await session.act(statement, step=number, timeout=env.timing.dial)
+            await session.act(statement, step=number, timeout=env.timing.reconnect)
         else:
-            read = await session.act_and_read(statement, known, step=number, timeout=env.timing.dial)
+            read = await session.act_and_read(statement, known, step=number, timeout=env.timing.reconnect)
             env.state.ahead.put_stopped(read)
     except LostError as error:
         if not error.timed_out:
@@ -95,7 +95,7 @@ async def stop_receiver(step: Step, env: Environment) -> None:
         await await_stop(step, env)
 
 
-@implements(StepKind.COVER)
+@implements(StepKind.FETCH_MISSING)
 async def fetch_missing_transactions(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await point_and_start(step, env, session)
@@ -108,7 +108,7 @@ async def fetch_missing_transactions(step: Step, env: Environment) -> None:
     await stop()
 
 
-@implements(StepKind.DIAL_OLD_MASTER)
+@implements(StepKind.RECHECK_OLD_MASTER)
 async def recheck_old_master(step: Step, env: Environment) -> None:
     """Recheck the old master (failover rule 12). Fence it if it is up, and abort if it is ahead.
 
@@ -117,7 +117,7 @@ async def recheck_old_master(step: Step, env: Environment) -> None:
     options = step.options_as(OldMasterOptions)
     for _ in range(_CONNECT_ATTEMPTS):
         try:
-            session = await env.sessions.dial(step.instance)
+            session = await env.sessions.reconnect(step.instance)
             if options.has_lost_data:
                 if not await session.is_read_only():
                     raise MasterReachableError(step, "it has been made writable in the meantime")
@@ -219,8 +219,8 @@ async def apply_semi_sync_source(
 
 @implements(StepKind.FENCE)
 async def run_fence_hooks(step: Step, env: Environment) -> None:
-    if env.mandate.remaining_seconds() <= 0:
-        raise MandateOverError(f"{step.title}: the leader's lease has ended (term {env.mandate.term})")
+    if env.lease.remaining_seconds() <= 0:
+        raise LeaseEndedError(f"{step.title}: the leader's lease has ended (term {env.lease.term})")
     failure = await env.hooks.fence(step.instance, step.source) if env.hooks is not None else ""
     if failure:
         raise StepFailedError(step, failure)
@@ -233,7 +233,7 @@ async def depose(step: Step, env: Environment) -> None:
         env.cluster.record_write_state(step.source, is_writable=True)
 
 
-@implements(StepKind.OPEN)
+@implements(StepKind.MAKE_WRITABLE)
 async def make_writable(step: Step, env: Environment) -> None:
     try:
         session = await _responsive_session(step, env)

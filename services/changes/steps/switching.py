@@ -41,7 +41,7 @@ from services.mysql.column_values import flag
 from services.mysql.connection import Row
 from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.server_socket import discard_result
-from services.mysql.session import FencedSession, MandateOverError
+from services.mysql.session import FencedSession, LeaseEndedError
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import SwitchOptions
@@ -116,7 +116,7 @@ async def _prepare_commit_lock(step: Step, env: Environment, old: FencedSession)
     with suppress(StatementError):  # a missing privilege is reported with the lock
         await old.act("FLUSH LOCAL TABLES", step=str(step.number), timeout=env.timing.statement)
     env.state.commit_lock = await env.commit_locks.open(
-        old.key, exempt, env.login, env.mandate, timeout=env.timing.statement
+        old.key, exempt, env.login, env.lease, timeout=env.timing.statement
     )
     return env.state.commit_lock
 
@@ -184,7 +184,7 @@ async def _hand_over(
     except LostError as error:
         unknown = f"it is unknown whether {step.instance} is writable: {error}"
         raise RecoveryInterruptedError(unknown) from None
-    except (MySQLError, MandateOverError) as error:
+    except (MySQLError, LeaseEndedError) as error:
         await _restore_old_master(step, env, error)
         raise
     seconds = round(time.monotonic() - began, 3)
@@ -288,7 +288,7 @@ async def _restore_old_master(step: Step, env: Environment, error: Exception) ->
         try:
             old = await env.sessions.on(step.source)
             await old.set_writable(step=f"{step.number}-undo", timeout=env.timing.statement)
-        except (MySQLError, MandateOverError) as second:
+        except (MySQLError, LeaseEndedError) as second:
             if attempt == 1 and isinstance(second, (LostError, StatementError)):
                 continue
             text = f"{step.source} could not be made writable again ({second}) after: {error}"

@@ -48,7 +48,7 @@ class ProxySQL:
         settings: Callable[[], Settings],
         masters: CurrentMasters,
         *,
-        acts: Callable[[], bool],
+        is_leader: Callable[[], bool],
         report: Callable[[str], None],
     ) -> None:
         self._settings, self._masters = settings, masters
@@ -57,7 +57,7 @@ class ProxySQL:
             addresses=HostAddresses(),
             writers=self._writer_state,
             named=lambda: all_proxies(settings()),
-            acts=acts,
+            is_leader=is_leader,
             report=report,
         )
         self._keepers: dict[InstanceKey, ProxySQLKeeper] = {}

@@ -64,7 +64,7 @@ class KeeperContext:
     addresses: HostAddresses
     writers: Callable[[str], WriterRouting]
     named: Callable[[], Collection[InstanceKey]]
-    acts: Callable[[], bool]
+    is_leader: Callable[[], bool]
     report: Callable[[str], None]
 
 
@@ -100,7 +100,7 @@ class ProxySQLKeeper:
     async def arrange(self) -> None:
         """Bring the proxy to the desired state. Record failures in ``problems``, and report each once."""
         async with self._lock:
-            if not self._context.acts():
+            if not self._context.is_leader():
                 self.problems, self.advice, self._owners = (), (), {}
                 return
             try:
@@ -180,7 +180,7 @@ class ProxySQLKeeper:
             # ProxySQL's monitor changes only the runtime, and loading must not revert its changes.
             await self._admin.prepare(wanted, ours | monitored.tables.keys())
             try:
-                if not self._context.acts():
+                if not self._context.is_leader():
                     return problems
                 self._is_saved = False
                 await self._admin.load()

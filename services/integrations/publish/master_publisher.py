@@ -29,13 +29,13 @@ class MasterPublisher:
         open_stores: Callable[[], Sequence[KeyValueStore]],
         prefix: Callable[[], str],
         *,
-        acts: Callable[[], bool],
+        is_leader: Callable[[], bool],
         report: Callable[[str], None],
         with_readers: Callable[[], bool] = lambda: False,
     ) -> None:
         self._with_readers = with_readers
         self._open_stores, self._prefix = open_stores, prefix
-        self._is_leader, self._report = acts, report
+        self._is_leader, self._report = is_leader, report
         self._masters = masters
         self._addresses = HostAddresses()
         self._failing: dict[str, str] = {}  # by store

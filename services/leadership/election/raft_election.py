@@ -176,4 +176,6 @@ class RaftElection:
     # status
 
     def status(self) -> MemberStatus:
-        return build_member_status(self.node, acts=self.leadership() is not None, leader_uri=self.leader_uri)
+        return build_member_status(
+            self.node, is_leader=self.leadership() is not None, leader_uri=self.leader_uri
+        )

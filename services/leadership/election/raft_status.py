@@ -22,7 +22,7 @@ _LOCKOUT_NOTE = (
 _LEARNER_NOTE = "is new or has lost its log: it cannot vote until it has copied the log"
 
 
-def build_member_status(node: RaftNode, *, acts: bool, leader_uri: str) -> MemberStatus:
+def build_member_status(node: RaftNode, *, is_leader: bool, leader_uri: str) -> MemberStatus:
     state, peers = node.state(), node.peers()
     unready = _why_not_ready(state)
     own = Member(address=state.node_id, is_reached=True, version=VERSION, problem=state.error or unready)
@@ -35,7 +35,7 @@ def build_member_status(node: RaftNode, *, acts: bool, leader_uri: str) -> Membe
     return MemberStatus(
         bind=str(node.config.bind),
         advertise=state.node_id,
-        state=_state_name(state, acts=acts),
+        state=_state_name(state, is_leader=is_leader),
         leader=state.leader or "",
         leader_uri=leader_uri,
         peers=state.members,
@@ -49,11 +49,11 @@ def build_member_status(node: RaftNode, *, acts: bool, leader_uri: str) -> Membe
     )
 
 
-def _state_name(state: RaftState, *, acts: bool) -> str:
+def _state_name(state: RaftState, *, is_leader: bool) -> str:
     if not state.takes_part:
         return SHUTDOWN
     if state.role is Role.LEADER:
-        return LEADER if acts else CANDIDATE
+        return LEADER if is_leader else CANDIDATE
     return FOLLOWER if state.leader is not None else CANDIDATE
 
 

@@ -78,7 +78,7 @@ class ForwardedRequest:
 class Challenge:
     """A node's reply to a challenge request. Only the leader includes a challenge."""
 
-    acts: bool
+    is_leader: bool
     text: str
 
 
@@ -101,15 +101,15 @@ async def forward(
     change: ForwardedRequest,
     secrets: Sequence[Secret],
     *,
-    still_acts: Callable[[], bool] = lambda: True,
+    is_still_leader: Callable[[], bool] = lambda: True,
 ) -> Reply:
-    """Forward a request to the leader. ``still_acts`` returns whether the target is still the known leader.
+    """Forward a request to the leader. ``is_still_leader`` returns whether the target is the known leader.
 
     Raises UnavailableError if the request was not executed, or RequestUnconfirmedError if it may have been.
     """
     async with _session(target) as session:
         challenge = await _request_challenge(session, target, CHALLENGE_SECONDS)
-        if not challenge.acts:
+        if not challenge.is_leader:
             raise UnavailableError(
                 f"nothing was done: {target.node} is not the leader, although {change.front} still lists it "
                 "as the leader"
@@ -127,7 +127,7 @@ async def forward(
         for secret in secrets:
             sending = asyncio.ensure_future(_send(session, target, change, sign(secret, claims)))
             try:
-                reply = await _wait_for_reply(sending, target, still_acts)
+                reply = await _wait_for_reply(sending, target, is_still_leader)
             finally:
                 sending.cancel()
             if not reply.is_other_secret:
@@ -136,13 +136,13 @@ async def forward(
 
 
 async def _wait_for_reply(
-    sending: asyncio.Future[Reply], target: Target, still_acts: Callable[[], bool]
+    sending: asyncio.Future[Reply], target: Target, is_still_leader: Callable[[], bool]
 ) -> Reply:
     """Wait for the reply, but only briefly after a leader change: a connection to a dead host just hangs."""
     since_leader_change = 0.0
     while not sending.done() and since_leader_change < SUCCEEDED_SECONDS:
         await asyncio.wait({sending}, timeout=_CHECK_SECONDS)
-        since_leader_change = 0.0 if still_acts() else since_leader_change + _CHECK_SECONDS
+        since_leader_change = 0.0 if is_still_leader() else since_leader_change + _CHECK_SECONDS
     if not sending.done():
         raise _unconfirmed_error(target, "another node is the leader now")
     return await sending

@@ -187,7 +187,7 @@ def prepend_read_only_step(freeze: FailoverPlan) -> FailoverPlan:
     set_read_only = Step(
         number=1,
         stage=1,
-        kind=StepKind.CLOSE_MASTER,
+        kind=StepKind.FENCE_LIVE_MASTER,
         instance=freeze.subject,
         what="set it read-only, and wait for a replica to catch up",
         undo="make it writable again",

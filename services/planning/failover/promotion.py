@@ -59,7 +59,7 @@ def build_promotion_plan(
     if chosen.by_position:
         recheck_args |= {"gtid_set": "", "by_position": True}
     what = "recheck it, and fence it if it is reachable"
-    steps.add(stage, StepKind.DIAL_OLD_MASTER, failed, what, **recheck_args)
+    steps.add(stage, StepKind.RECHECK_OLD_MASTER, failed, what, **recheck_args)
     _add_semi_sync(steps, stage, key, followers, required=not policy.forced)
     _add_fencing(steps, key, failed, recheck_args, policy)
     starved = starved_replicas(chosen.instance, frozen.failed, frozen.below)
@@ -72,7 +72,7 @@ def build_promotion_plan(
     _add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
     if gate is None and policy.apply_promotion and _was_left_writable(chosen.instance, frozen):
         what = "set it read-only, as the failed master was"
-        steps.add(next(steps.stages), StepKind.CLOSE, key, what, required=False)
+        steps.add(next(steps.stages), StepKind.SET_READ_ONLY, key, what, required=False)
     _add_final_steps(steps, key, frozen.failed, policy, is_writable=gate is not None)
     if gate is not None:
         steps.add_stage(enable_events_steps(frozen.failed, chosen.instance, policy.durability))
@@ -123,7 +123,7 @@ def _add_fencing(
         next(steps.stages), StepKind.FENCE, failed, what, source=key, required=policy.fence_required
     )  # fmt: skip
     what = "recheck it after fencing"
-    steps.add(next(steps.stages), StepKind.DIAL_OLD_MASTER, failed, what, **recheck_args)
+    steps.add(next(steps.stages), StepKind.RECHECK_OLD_MASTER, failed, what, **recheck_args)
 
 
 def _add_switchover(steps: StepList, key: InstanceKey, failed: InstanceKey, gate: Verdict | None) -> int:
@@ -194,8 +194,9 @@ def _add_catch_up(steps: StepList, option: PromotionOption, failed: InstanceKey)
     for holder in option.holders:
         what = f"replicate from {holder.key} until it has caught up"
         steps.add(
-            next(steps.stages), StepKind.COVER, key, what, source=holder.key, gtid_set=str(holder.gives),
-            undo=f"point it back to {failed}", source_name=holder.instance.unresolved_hostname,
+            next(steps.stages), StepKind.FETCH_MISSING, key, what, source=holder.key,
+            gtid_set=str(holder.gives), undo=f"point it back to {failed}",
+            source_name=holder.instance.unresolved_hostname,
         )  # fmt: skip
 
 

@@ -23,7 +23,7 @@ def policy_after_failure(
 ) -> PromotionPolicy:
     """Return the policy for the next attempt, blaming a failed catch-up on the replica or its source."""
     key = step.instance
-    if step.kind is StepKind.COVER and not is_own_fault and not is_slow:
+    if step.kind is StepKind.FETCH_MISSING and not is_own_fault and not is_slow:
         return replace(policy, unusable_sources=policy.unusable_sources | {step.source})
     if is_slow or step.kind is StepKind.DRAIN:
         policy = replace(policy, undrainable=policy.undrainable | {key})
@@ -47,7 +47,7 @@ def plan_fetch(frozen: FrozenCluster, candidate: InstanceKey, surplus: str, *, n
     fetch = Step(
         number=number + 1,
         stage=2,
-        kind=StepKind.COVER,
+        kind=StepKind.FETCH_MISSING,
         instance=candidate,
         source=failed.key,
         source_name=failed.unresolved_hostname,

@@ -197,7 +197,7 @@ class SuccessionCheck:
             return plan
         options = OldMasterOptions(has_lost_data=not self.policy.forced, even_if_writable=self.policy.forced)
         steps = (
-            replace(step, options=options) if step.kind is StepKind.DIAL_OLD_MASTER else step
+            replace(step, options=options) if step.kind is StepKind.RECHECK_OLD_MASTER else step
             for step in plan.steps
         )
         return replace(plan, steps=tuple(steps))
@@ -205,11 +205,11 @@ class SuccessionCheck:
     def _read_only_note(self, plan: FailoverPlan) -> str:
         """Say that the successor stays read-only, or that it replaces a master which a DBA set read-only."""
         failed, kinds = self._polled, {step.kind for step in plan.steps}
-        if StepKind.OPEN in kinds:
+        if StepKind.MAKE_WRITABLE in kinds:
             was_set = failed.read_only and failed.cluster_record.writes is WriteState.READ_ONLY
             return made_writable_note(failed, plan.successor) if was_set else ""
         is_writable = any(peer.key == plan.successor and not peer.read_only for peer in self.frozen.reachable)
-        if is_writable and StepKind.CLOSE not in kinds:
+        if is_writable and StepKind.SET_READ_ONLY not in kinds:
             return ""
         if not self.policy.apply_promotion:
             return (

@@ -90,7 +90,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
             source=donor.key,
             options=replace(method, must_be_empty=is_new, accepts_loss=request.accepts_loss),
         ),
-        step(target, StepKind.CLOSE, "set it read-only", options=ReadOnlyOptions(all_accounts=True)),
+        step(target, StepKind.SET_READ_ONLY, "set it read-only", options=ReadOnlyOptions(all_accounts=True)),
     ]
     if target.semi_sync_master_enabled:
         before.append(disable_source_step(target))

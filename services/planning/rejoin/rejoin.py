@@ -188,7 +188,7 @@ def attach_steps(
     steps = [
         step(
             server,
-            StepKind.CLOSE,
+            StepKind.SET_READ_ONLY,
             "set it read-only, for privileged accounts too",
             options=ReadOnlyOptions(all_accounts=True),
         )

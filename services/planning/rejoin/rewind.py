@@ -58,7 +58,7 @@ def plan_rewind(
         "delete its binary logs, and set its GTIDs to those that the master has too",
     )
     steps = (
-        step(target, StepKind.CLOSE, "set it read-only", options=ReadOnlyOptions(all_accounts=True)),
+        step(target, StepKind.SET_READ_ONLY, "set it read-only", options=ReadOnlyOptions(all_accounts=True)),
         *([disable_source_step(target)] if target.semi_sync_master_enabled else []),
         *(step(target, kind, what, options=options) for kind, what in zip(REWINDING, texts, strict=True)),
         *joining,

@@ -142,7 +142,7 @@ class _ClusterModel:
             server.waits, server.wait_count = True, max(1, step.semi_sync.wait_count)
         if step.kind is StepKind.SWITCH:
             server.is_writable, self._servers[step.source].is_writable = True, False
-        elif step.kind in (StepKind.OPEN, StepKind.CLOSE):
-            server.is_writable = step.kind is StepKind.OPEN
+        elif step.kind in (StepKind.MAKE_WRITABLE, StepKind.SET_READ_ONLY):
+            server.is_writable = step.kind is StepKind.MAKE_WRITABLE
         elif step.kind in (StepKind.SEMI_SYNC_SOURCE_ON, StepKind.SEMI_SYNC_SOURCE_OFF):
             server.waits = step.kind is StepKind.SEMI_SYNC_SOURCE_ON

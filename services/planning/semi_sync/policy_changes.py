@@ -278,7 +278,7 @@ class _PolicyPlanner:
                 self._record_step(
                     replace(record, protection=Protection.SUSPENDED, started_at=0, is_held=True)
                 ),
-                step(master, StepKind.CLOSE, what, options=ReadOnlyOptions(fences=True)),
+                step(master, StepKind.SET_READ_ONLY, what, options=ReadOnlyOptions(fences=True)),
                 step(master, semi_sync, "keep it read-only until a replica acknowledges"),
             )
 
@@ -351,7 +351,7 @@ class _PolicyPlanner:
             return
         protection = (self._catch_up_step(self._now.reliable, count), *self._wait_count_steps(count))
         yield self._plan(
-            Transition.REOPEN,
+            Transition.MAKE_WRITABLE,
             *(protection if needs_replicas else (self._record_step(record),)),
             writable_step(gate, "make it writable again"),
             *start_scheduler_steps(master, self._policy),

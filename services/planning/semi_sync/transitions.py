@@ -21,4 +21,4 @@ class Transition(str, Enum):
     HOLD = "hold-writes"
     PROTECT = "enable-protection"
     RESTORE = "restore-protection"
-    REOPEN = "reopen-master"
+    MAKE_WRITABLE = "reopen-master"

@@ -23,7 +23,7 @@ from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry
 from services.model.request_errors import NodeError
 from services.model.topology.aliases import LOST_IN_RECOVERY
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.policies.recovery import promotion_policy
 from services.recovery.detections import build_analysis_entry
@@ -58,10 +58,10 @@ class Failover(RecoveryChange):
         view: ClusterView,
         finding: ReplicationAnalysis,
         request: RecoveryRequest,
-        mandate: Mandate,
+        lease: LeaderLease,
     ) -> None:
         super().__init__(context.recovery, view, finding, request)
-        self._shared, self._mandate, self.backoff_name = context, mandate, view.cluster.id
+        self._shared, self._lease, self.backoff_name = context, lease, view.cluster.id
         self._is_alive = finding.recovery is RecoveryKind.LIVING_MASTER
         self._stray_poll: asyncio.Task[tuple[Instance, ...]] | None = None
 
@@ -73,7 +73,7 @@ class Failover(RecoveryChange):
         async with super().scope():
             # Opening sessions changes nothing, so it overlaps with the quorum check and the store access.
             replicas = self.view.replicas_of(self.subject)
-            self.sessions, self._opening = self._shared.ready.take(self.view, replicas, self._mandate)
+            self.sessions, self._opening = self._shared.ready.take(self.view, replicas, self._lease)
             self.sessions.is_connect_unanswered = self._shared.silent.is_connect_unanswered
             try:
                 yield

@@ -10,7 +10,7 @@ from services.changes.runner import ActiveChange
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, Recovery
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Refusal
 from services.policies.recovery import promotion_policy
@@ -35,7 +35,7 @@ class Failovers:
         return not view.cluster.id or self._runner.locks.is_free(view.cluster.id, Failover.state)
 
     def consider(
-        self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate
+        self, view: ClusterView, finding: ReplicationAnalysis, lease: LeaderLease
     ) -> NoRecoveryReason | None:
         """Start a failover, or return why it cannot start. Return None if it is started or running."""
         context, locks, key = self._context, self._runner.locks, finding.analyzed_instance_key
@@ -54,7 +54,7 @@ class Failovers:
         )
         if why is None:
             preconditions.begun(finding)
-            Failover(context, view, finding, RecoveryRequest(automatic=True), mandate).start(mandate)
+            Failover(context, view, finding, RecoveryRequest(automatic=True), lease).start(lease)
         return why
 
     def _observe_only_reason(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
@@ -70,7 +70,7 @@ class Failovers:
         return observe_only_reason(f"promote {decided.successor}")
 
     async def request(
-        self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate
+        self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, lease: LeaderLease
     ) -> Recovery:
         """Run a requested failover, skipping the automatic preconditions. Raises ChangeRefusedError."""
         if not view.cluster.id:
@@ -80,10 +80,10 @@ class Failovers:
                 raise ChangeRefusedError(str(error)) from None
         await self._context.silent.wait_for_witness_test(view.cluster.id)
         if request.accept_loss:
-            await self._resumption.resume_now(view.cluster.id, mandate)
+            await self._resumption.resume_now(view.cluster.id, lease)
         active = self._runner.active(view.cluster.id)
         if active is None or active.lock.yields_to_failover:
-            active = Failover(self._context, view, finding, request, mandate).start(mandate)
+            active = Failover(self._context, view, finding, request, lease).start(lease)
             self._context.recovery.detections.report(view, finding, skip_hooks=request.skip_hooks)
         if isinstance(active.change, Failover) and active.change.request == request:
             return await active.result()

@@ -21,7 +21,7 @@ from services.host import round_trips
 from services.host.tasks import TaskSet
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.mysql.standby import StandbyConnections
 from services.policies.polling import login
 from services.policies.recovery import timing
@@ -53,7 +53,7 @@ class PreparedSessions:
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
         await self._standby.keep(keys, login(self._settings()))
 
-    def consider(self, view: ClusterView, mandate: Mandate) -> None:
+    def consider(self, view: ClusterView, lease: LeaderLease) -> None:
         """Start opening sessions in the background when the cluster's master first becomes suspect."""
         master = view.instance(view.cluster.master_key)
         if master is None:
@@ -64,34 +64,34 @@ class PreparedSessions:
         elif master.key not in self._done:
             self._done.add(master.key)
             self._drop(view.cluster.id)
-            ready = self._prepare(view, view.replicas_of(master.key), mandate)
+            ready = self._prepare(view, view.replicas_of(master.key), lease)
             self._ready[view.cluster.id] = ready
             seconds = _EXPIRY_SECONDS + round_trips.allowance(round_trips.LOGIN)
             asyncio.get_running_loop().call_later(seconds, self._expire, view.cluster.id, ready)
 
     def take(
-        self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate
+        self, view: ClusterView, replicas: tuple[Instance, ...], lease: LeaderLease
     ) -> tuple[Sessions, asyncio.Future[None]]:
         """Return sessions on the replicas, and a future for their opening. The caller must close them."""
         ready = self._ready.pop(view.cluster.id, None)
-        if ready is not None and (ready.term, ready.keys) != (mandate.term, _keys(replicas)):
+        if ready is not None and (ready.term, ready.keys) != (lease.term, _keys(replicas)):
             self._close(ready)
             ready = None
-        ready = ready or self._prepare(view, replicas, mandate)
+        ready = ready or self._prepare(view, replicas, lease)
         for replica in replicas:
             if replica.seen_at > ready.prepared_at:  # it may have been restarting then
                 ready.sessions.retry_failed(replica.key)
         return ready.sessions, ready.opening
 
-    def _prepare(self, view: ClusterView, replicas: tuple[Instance, ...], mandate: Mandate) -> _Prepared:
+    def _prepare(self, view: ClusterView, replicas: tuple[Instance, ...], lease: LeaderLease) -> _Prepared:
         sessions = Sessions(
             login(self._settings()),
-            mandate,
+            lease,
             timing(settings_for(self._settings(), view.cluster.name, view.cluster.alias)),
             standby=self._standby,
         )
         opening = asyncio.ensure_future(sessions.prepare(replicas))
-        return _Prepared(sessions, opening, mandate.term, _keys(replicas), time.monotonic())
+        return _Prepared(sessions, opening, lease.term, _keys(replicas), time.monotonic())
 
     def _expire(self, cluster_id: str, ready: _Prepared) -> None:
         if self._ready.get(cluster_id) is ready:

@@ -17,7 +17,7 @@ from services.config import EffectiveSettings
 from services.model.durability_policy import is_pending_writable
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
 from services.recovery.repairs.change import (
     MASTER_FIRST,
@@ -46,14 +46,14 @@ class Repairs:
         """The replicas that the last attempt could not move, and why. A retry waits until this changes."""
 
     def consider(
-        self, view: ClusterView, finding: ReplicationAnalysis, mandate: Mandate
+        self, view: ClusterView, finding: ReplicationAnalysis, lease: LeaderLease
     ) -> NoRecoveryReason | None:
         """Start a repair, or return why it cannot start. Return None if it is started or running."""
         if self._running(view, finding) is not None:
             return None
         why = self._why_not(view, finding)
         if why is None:
-            self._start(view, finding, RecoveryRequest(automatic=True), mandate)
+            self._start(view, finding, RecoveryRequest(automatic=True), lease)
         return why
 
     def _why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
@@ -99,7 +99,7 @@ class Repairs:
         return active if is_same else None
 
     def _start(
-        self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate
+        self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, lease: LeaderLease
     ) -> ActiveChange:
         change = RepairChange(self._context, view, finding, request)
 
@@ -107,18 +107,18 @@ class Repairs:
             if change.left is not None:
                 self._left[change.subject] = change.left
 
-        active = change.start(mandate)
+        active = change.start(lease)
         active.task.add_done_callback(on_done)
         self._context.detections.report(view, finding, skip_hooks=request.skip_hooks)
         return active
 
     async def request(
-        self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, mandate: Mandate
+        self, view: ClusterView, finding: ReplicationAnalysis, request: RecoveryRequest, lease: LeaderLease
     ) -> Recovery:
         """Run a requested repair, skipping the automatic preconditions. Raises ChangeRefusedError."""
         if not view.cluster.id:
             raise ChangeRefusedError(str(_NO_ID))
-        return await (self._running(view, finding) or self._start(view, finding, request, mandate)).result()
+        return await (self._running(view, finding) or self._start(view, finding, request, lease)).result()
 
     def healthy(self, keys: Iterable[InstanceKey]) -> None:
         for key in keys:

@@ -33,7 +33,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 from services.mysql.errors import MySQLError
-from services.mysql.session import FencedSession, Mandate, MandateOverError
+from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.failover.witness import Witness
 from services.policies.polling import login
 from services.recovery.silent_master.signs_of_life import wait_for_acknowledgement
@@ -42,7 +42,7 @@ from services.store.store import Store
 
 __all__ = ["Witnesses"]
 
-_ERRORS = (MySQLError, MandateOverError, StoreError)
+_ERRORS = (MySQLError, LeaseEndedError, StoreError)
 _SETTLE_SECONDS = 0.2
 _OVERLAP_SECONDS = _SETTLE_SECONDS + 0.1
 """A test ends this long before its attempt has surely timed out, so that the failover starts meanwhile."""
@@ -58,13 +58,13 @@ class Witnesses:
         self,
         store: Store,
         settings: Callable[[], Settings],
-        mandate: Callable[[], Mandate | None],
+        lease: Callable[[], LeaderLease | None],
         event: ReportEvent,
         states: ClusterStates,
     ) -> None:
         self._store = store
         self._settings = settings
-        self._mandate = mandate
+        self._lease = lease
         self._event = event
         self._states = states
         self._net_timeouts: dict[InstanceKey, int] = {}  # still to be restored
@@ -130,16 +130,16 @@ class Witnesses:
         except _ERRORS as error:
             _log.warning("could not reconnect a witness", instance=str(replica.key), reason=str(error))
 
-    def _current_mandate(self) -> Mandate:
-        mandate = self._mandate()
-        if mandate is None:
-            raise MandateOverError("this node is not the leader")
-        return mandate
+    def _current_lease(self) -> LeaderLease:
+        lease = self._lease()
+        if lease is None:
+            raise LeaseEndedError("this node is not the leader")
+        return lease
 
     @contextlib.asynccontextmanager
     async def _session(self, key: InstanceKey) -> AsyncIterator[FencedSession]:
-        settings, mandate = self._settings(), self._current_mandate()
-        session = await FencedSession.open(key, login(settings), mandate, timeout=_OPEN_SECONDS)
+        settings, lease = self._settings(), self._current_lease()
+        session = await FencedSession.open(key, login(settings), lease, timeout=_OPEN_SECONDS)
         try:
             yield session
         finally:
@@ -153,7 +153,7 @@ class Witnesses:
         name = f"{cluster_id}/{zlib.crc32(str(key).encode()):08x}"
         (row,) = await session.read(f"SELECT @@global.{session.dialect.net_timeout} AS seconds")
         net_timeout = self._net_timeouts.get(key, int(row["seconds"]))
-        await self._store.witnesses.begin(name, key, net_timeout, term=self._current_mandate().term)
+        await self._store.witnesses.begin(name, key, net_timeout, term=self._current_lease().term)
         self._net_timeouts[key] = net_timeout
         yield net_timeout
         with contextlib.suppress(StoreError):  # `restore` retries it

@@ -16,7 +16,7 @@ from services.store.clusters import StoredCluster
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.coordinators import build_coordinator
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.leader_process import (
     CLUSTER,
     LeaderOptions,
@@ -46,11 +46,11 @@ class CoordinatorNode:
         self.harness = harness
         self.order = order
         self.store = store
-        self.mandate = FakeMandate(term=1)
+        self.lease = FakeLease(term=1)
         self.settings = settings_of(order)
         self.events = PollingObserver(order, store)
         self.coordinator = build_coordinator(
-            store, settings=lambda: self.settings, mandate=lambda: self.mandate, observer=self.events
+            store, settings=lambda: self.settings, lease=lambda: self.lease, observer=self.events
         )
 
     @classmethod

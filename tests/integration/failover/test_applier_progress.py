@@ -11,7 +11,7 @@ import pytest
 from services.changes.steps.applier_progress import Progress
 from services.mysql.session import FencedSession
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.waiting import wait_until
@@ -44,7 +44,7 @@ def topology(servers: MySQLTopology) -> MySQLTopology:
 
 async def is_stuck(topology: MySQLTopology) -> bool:
     (replica,) = topology.replicas
-    session = await FencedSession.open(replica.key, login_of(topology), FakeMandate())
+    session = await FencedSession.open(replica.key, login_of(topology), FakeLease())
     try:
         progress, until = Progress(session, NO_PROGRESS_SECONDS), time.monotonic() + 4 * NO_PROGRESS_SECONDS
         while time.monotonic() < until:

@@ -178,7 +178,7 @@ async def test_a_second_node_cannot_begin_a_recovery_while_one_is_running(
 ) -> None:
     harness.master.kill()
     view = await nodes[0].view()
-    reached, proceed = nodes[0].hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = nodes[0].hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     first = asyncio.ensure_future(nodes[0].recover(view))
     await asyncio.wait_for(reached.wait(), 20)
     before = harness.state()
@@ -268,8 +268,8 @@ async def test_a_finished_recovery_is_not_undone_from_a_stale_list_of_open_recov
     """
     node = nodes[0]
     harness.master.kill()
-    at_recheck, resume_recheck = node.hold_before(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT)
-    at_promotion, resume_promotion = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    at_recheck, resume_recheck = node.hold_before(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT)
+    at_promotion, resume_promotion = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
     await asyncio.wait_for(at_recheck.wait(), 20)
     await asyncio.to_thread(harness.master.start)
@@ -308,7 +308,7 @@ async def test_a_newer_term_in_the_store_cancels_the_recovery(
     harness.master.kill()
     first = LeaseElection(node.store.database, "this", holds_node_lock=True)
     await first.step()
-    reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
     await asyncio.wait_for(reached.wait(), 20)
     second = LeaseElection(other.store.database, "this", holds_node_lock=True)
@@ -320,7 +320,7 @@ async def test_a_newer_term_in_the_store_cancels_the_recovery(
     with pytest.raises(ChangeRefusedError, match="term 1 is over"):
         await recovering
     assert harness.writable() == []
-    other.mandate.term = 2
+    other.lease.term = 2
     other.coordinator.elected()
     await wait_until_async(lambda: _resume_and_check_all_resolved(other), 30)
     assert harness.writable() == []
@@ -531,7 +531,7 @@ async def test_a_node_that_is_not_the_leader_recovers_nothing(
     node = nodes[0]
     harness.master.kill()
     view = await node.view()
-    node.mandate = None  # type: ignore[assignment]
+    node.lease = None  # type: ignore[assignment]
     with pytest.raises(ChangeRefusedError, match="is not the leader"):
         await node.recover(view)
     node.coordinator.consider(view)
@@ -553,7 +553,7 @@ async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_repor
     harness.master.start()
     harness.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = 0", "INSERT INTO app.t VALUES (99)")
     client = connect(harness.master, harness.topology.accounts.application)
-    said = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    said = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert "it is now read-only" in said
     assert f"it has 1 transaction that {promoted.key} lacks" in said
     assert harness.writable() == [promoted]
@@ -565,10 +565,10 @@ async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_repor
         cursor.execute("SELECT 1")
     client.close()
     assert said in await node.step_messages(), "it is in the recovery's audit"
-    again = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    again = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert again == "", "it is reported only once"
     harness.master.execute("SET GLOBAL read_only = 0")
-    third = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    third = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert "was writable: made read-only again" in third
     assert harness.writable() == [promoted]
 
@@ -577,7 +577,7 @@ async def test_a_server_that_is_not_deposed_is_not_fenced(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     seen = await harness.poll(harness.master)
-    assert await fence_deposed(seen, login_of(harness.topology), nodes[0].mandate, nodes[0].store) == ""
+    assert await fence_deposed(seen, login_of(harness.topology), nodes[0].lease, nodes[0].store) == ""
     assert harness.writable() == [harness.master]
 
 

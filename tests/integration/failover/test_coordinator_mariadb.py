@@ -65,16 +65,16 @@ async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_repor
     harness.master.start()
     harness.master.execute("SET GLOBAL rpl_semi_sync_master_enabled = 0", "INSERT INTO app.t VALUES (99)")
     client = connect(harness.master, harness.topology.accounts.application)
-    said = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    said = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert "it is now read-only" in said
     assert f"it has 1 transaction that {promoted.key} lacks" in said
     assert harness.writable() == [promoted]
     with pytest.raises(pymysql.MySQLError), client.cursor() as cursor:
         cursor.execute("SELECT 1")
     client.close()
-    again = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    again = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert again == "", "it is reported only once"
     harness.master.execute("SET GLOBAL read_only = 0")
-    third = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    third = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert "was writable: made read-only again" in third
     assert harness.writable() == [promoted]

@@ -285,7 +285,7 @@ async def test_acknowledging_does_not_unlock_a_cluster_with_a_running_recovery(
 ) -> None:
     harness.master.kill()
     view = await node.view()
-    reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     node.coordinator.consider(view)
     await asyncio.wait_for(reached.wait(), 20)
     everything = RecoveryFilter()

@@ -19,11 +19,11 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase
 from services.mysql.connection import Login, Row
 from services.mysql.errors import LostError, StatementError
-from services.mysql.session import _STATEMENT_SECONDS, FencedSession, MandateOverError, NewerTermError
+from services.mysql.session import _STATEMENT_SECONDS, FencedSession, LeaseEndedError, NewerTermError
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from tests.conftest import MakeTopology
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.paused_leader import STATEMENT
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.hosts.promises import check_speed
@@ -39,13 +39,13 @@ _SET_READ_ONLY = ("SET GLOBAL super_read_only = 1",)
 _TABLE = ("CREATE DATABASE IF NOT EXISTS d", "CREATE TABLE IF NOT EXISTS d.t (id INT PRIMARY KEY)")
 
 
-class ExpiringMandate(FakeMandate):
-    """A mandate that expires at a fixed time, as real ones do."""
+class ExpiringLease(FakeLease):
+    """A lease that expires at a fixed time, as real ones do."""
 
     def __init__(self, term: int, seconds: float) -> None:
         super().__init__(term, seconds)
         self.ends_at: float | None = time.monotonic() + seconds
-        """While this is None, the mandate always has ``seconds`` left."""
+        """While this is None, the lease always has ``seconds`` left."""
 
     def superseded(self, where: InstanceKey) -> None:
         return
@@ -77,7 +77,7 @@ def _login(server: StandaloneServer) -> Login:
 async def _session(
     server: StandaloneServer, term: int = 7, seconds: float = 30.0, key: InstanceKey | None = None
 ) -> FencedSession:
-    return await FencedSession.open(key or server.key, _login(server), ExpiringMandate(term, seconds))
+    return await FencedSession.open(key or server.key, _login(server), ExpiringLease(term, seconds))
 
 
 @pytest.fixture
@@ -151,7 +151,7 @@ async def test_a_second_session_cannot_act_after_the_first_has_lost_its_lock(
     open_sessions += [session, secondary]
     await secondary.act("SET GLOBAL max_connections = 82", step="1")
     await session.read("SELECT RELEASE_ALL_LOCKS() AS released")
-    with pytest.raises(MandateOverError, match="guard stopped"):
+    with pytest.raises(LeaseEndedError, match="guard stopped"):
         await secondary.act("SET GLOBAL max_connections = 83", step="2")
     assert server.variable("max_connections") == "82"
 
@@ -161,7 +161,7 @@ async def test_setups_do_not_fence_each_other(
 ) -> None:
     ours = await _session(server, term=7)
     open_sessions.append(ours)
-    other = FakeMandate(term=99)
+    other = FakeLease(term=99)
     other.setup = "another"
     open_sessions.append(await FencedSession.open(server.key, _login(server), other))
     await ours.act("SET GLOBAL max_connections = 73", step="1")
@@ -176,13 +176,13 @@ async def test_a_statement_is_not_executed_without_the_lock(
     session = await _session(server)
     open_sessions.append(session)
     await session.read("SELECT RELEASE_ALL_LOCKS() AS released")
-    with pytest.raises(MandateOverError, match="guard stopped"):
+    with pytest.raises(LeaseEndedError, match="guard stopped"):
         await session.act("SET GLOBAL max_connections = 74", step="1")
     assert server.variable("max_connections") != "74"
 
 
 async def test_a_term_that_has_ended_does_not_even_connect(server: StandaloneServer) -> None:
-    with pytest.raises(MandateOverError):
+    with pytest.raises(LeaseEndedError):
         await _session(server, seconds=-0.1)
     assert not general_log(server, "orchestray:")
 
@@ -200,9 +200,9 @@ async def test_a_statement_that_arrives_after_the_deadline_is_not_executed(
         await session.act("SET GLOBAL max_connections = 75", step="1")
         await _expire_in_transit(session, "max_connections = 76", proxy.hold)
         acting = asyncio.ensure_future(session.act("SET GLOBAL max_connections = 76", step="2", timeout=30))
-        await wait_until_async(lambda: session._mandate.remaining_seconds() < -0.1)
+        await wait_until_async(lambda: session._lease.remaining_seconds() < -0.1)
         proxy.release()
-        with pytest.raises(MandateOverError, match="guard stopped step 2"):
+        with pytest.raises(LeaseEndedError, match="guard stopped step 2"):
             await acting
     assert server.variable("max_connections") == "75"
 
@@ -215,9 +215,9 @@ async def test_set_writable_has_no_effect_if_it_arrives_after_the_deadline(
         open_sessions.append(session)
         await _expire_in_transit(session, "SET GLOBAL read_only", proxy.hold)
         making_writable = asyncio.ensure_future(session.set_writable(step="3", timeout=30))
-        await wait_until_async(lambda: session._mandate.remaining_seconds() < -0.1)
+        await wait_until_async(lambda: session._lease.remaining_seconds() < -0.1)
         proxy.release()
-        with pytest.raises(MandateOverError):
+        with pytest.raises(LeaseEndedError):
             await making_writable
     assert _is_read_only(server)
     assert general_log(server, "DO IF("), "it did arrive"
@@ -226,19 +226,19 @@ async def test_set_writable_has_no_effect_if_it_arrives_after_the_deadline(
 async def _expire_in_transit(
     session: FencedSession, statement: str, hook: Callable[[], None], reply_seconds: float = 30
 ) -> None:
-    """Run ``hook`` after the last check, just before ``statement`` is sent, and end the mandate 0.3 s later.
+    """Run ``hook`` after the last check, just before ``statement`` is sent, and end the lease 0.3 s later.
 
-    Neither the mandate nor the session expires earlier, however long the preceding steps take.
+    Neither the lease nor the session expires earlier, however long the preceding steps take.
     """
     await session.act("SET SESSION wait_timeout = 60", step="0")
-    query, mandate = session._connection.query, session._mandate
-    assert isinstance(mandate, ExpiringMandate)
-    mandate.ends_at, mandate.seconds = None, 0.3
+    query, lease = session._connection.query, session._lease
+    assert isinstance(lease, ExpiringLease)
+    lease.ends_at, lease.seconds = None, 0.3
 
     async def hooked(sql: str, *, timeout: float) -> list[list[Row]]:
         if statement not in sql:
             return await query(sql, timeout=timeout)
-        mandate.ends_at = time.monotonic() + mandate.seconds
+        lease.ends_at = time.monotonic() + lease.seconds
         hook()
         return await query(sql, timeout=reply_seconds)
 
@@ -255,7 +255,7 @@ async def test_set_writable_has_no_effect_if_it_waits_on_the_server_past_its_dea
     assert not _is_read_only(server)
     (statement,) = (entry.text for entry in general_log(server, "SET GLOBAL read_only = IF"))
     server.execute(*_SET_READ_ONLY)
-    # In this time zone, the server's clock is a minute ahead of UTC, and so past the mandate of 30 s.
+    # In this time zone, the server's clock is a minute ahead of UTC, and so past the lease of 30 s.
     server.execute("SET SESSION time_zone = '+00:01'", statement)
     assert _is_read_only(server)
 
@@ -320,7 +320,7 @@ async def test_a_server_that_hangs_during_set_writable_past_the_deadline_stays_r
     await _expire_in_transit(session, "SET GLOBAL read_only", server.pause, reply_seconds=0.3)
     with pytest.raises(LostError):
         await session.set_writable(step="3", timeout=30)
-    await wait_until_async(lambda: session._mandate.remaining_seconds() < 0)
+    await wait_until_async(lambda: session._lease.remaining_seconds() < 0)
     server.resume()
     wait_until(lambda: general_log(server, "DO IF("), describe="the packet is read after all")
     wait_until(lambda: not _sessions_of(server), describe="and its session ends")
@@ -441,7 +441,7 @@ async def test_a_candidate_that_hangs_before_it_is_made_writable_is_skipped(
         chosen.pause()
         await asyncio.sleep(0.05)
 
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, hang)
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, hang)
     try:
         outcome = await harness.recover()
     finally:
@@ -460,7 +460,7 @@ async def test_a_leader_pause_before_the_promotion_does_not_interrupt_the_failov
     async def pause() -> None:  # it blocks the event loop, so no ping keeps the session alive
         wait_until(lambda: replica.query("SELECT IS_USED_LOCK('orchestray:test') AS id") == [{"id": None}])
 
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, pause)
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, pause)
     assert (await harness.recover()).has_successor
     assert harness.writable() == [replica]
 
@@ -497,7 +497,7 @@ async def test_a_candidate_that_dies_while_it_is_made_writable_is_not_the_succes
     monkeypatch.setattr(FencedSession, "prepare_set_writable", die_after_the_last_check)
     with pytest.raises(RecoveryInterruptedError):
         await harness.recover()
-    outcome = await harness.resume(FakeMandate(term=8))
+    outcome = await harness.resume(FakeLease(term=8))
     assert not outcome.has_successor
     assert any("now refuses connections" in line for line in harness.journal.messages)
     assert harness.writable() == []

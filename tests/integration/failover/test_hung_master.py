@@ -18,7 +18,7 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.reusable_topology import ReusableTopology
 from tests.support.mysql.server_state import replicates_from
@@ -123,7 +123,7 @@ async def test_io_threads_that_hang_while_connecting_are_stopped_and_repointed(
     outcome = await harness.recover()
     harness.master.kill()
     harness.assert_sound(outcome, rows=(1,))
-    promotion = harness.journal.order(StepKind.OPEN, JournalPhase.INTENT)
+    promotion = harness.journal.order(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     assert all(
         harness.journal.order(StepKind.STOP_RECEIVER, phase) < promotion
         for phase in (JournalPhase.INTENT, JournalPhase.DONE)
@@ -145,7 +145,7 @@ async def test_an_aborted_recovery_restarts_all_io_threads(harness: RecoveryHarn
             "SET GLOBAL rpl_semi_sync_source_enabled = 1",
         )
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, resume_with_extra_transaction)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, resume_with_extra_transaction)
     outcome = await harness.recover()
     assert not outcome.has_successor
     assert "it is reachable again and has 1 extra transaction" in outcome.errors[0]
@@ -191,7 +191,7 @@ async def test_a_master_that_resumes_before_the_promotion_is_fenced_first(harnes
     async def wake_up() -> None:
         harness.master.resume()
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, wake_up)
     outcome = await harness.recover()
     promoted = harness.assert_sound(outcome, rows=(1,))
     assert any(
@@ -215,7 +215,7 @@ async def test_a_pending_commit_on_a_resumed_master_is_killed_and_the_recovery_i
     async def wake_up() -> None:
         harness.master.resume()
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, wake_up)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, wake_up)
     outcome = await harness.recover()
     assert not outcome.has_successor
     assert "Lost connection" in client.wait_for_result()
@@ -268,7 +268,7 @@ async def test_the_next_term_rolls_back_io_thread_stops_that_a_dead_leader_left_
     harness.journal.at(StepKind.STOP_RECEIVER, JournalPhase.DONE, die)
     with pytest.raises(DiedError):
         await harness.recover()
-    outcome = await harness.resume(FakeMandate(term=8))
+    outcome = await harness.resume(FakeLease(term=8))
     assert not outcome.has_successor
     assert harness.state(*harness.replicas) == before
     assert outcome.errors == ("it was interrupted before a server was promoted",)

@@ -260,7 +260,7 @@ async def test_a_master_that_restarts_read_only_hands_over_its_last_transaction(
         alone = f"SET GLOBAL {semi_sync(harness.master, 'source_enabled')} = 0"
         harness.master.execute(alone, "INSERT INTO app.t VALUES (2)", "SET GLOBAL read_only = 1")
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back)
     harness.assert_sound(await harness.recover(), rows=(1, 2))
 
 

@@ -9,7 +9,7 @@ from services.changes.failover import interrupted_promotion
 from services.changes.step_errors import RecoveryInterruptedError
 from services.mysql.session import FencedSession
 from services.planning.eligibility import PromotionPolicy
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.bad_servers import fill_backlog
 from tests.support.waiting import wait_until
@@ -40,13 +40,13 @@ async def hang_candidate(harness, monkeypatch):
         monkeypatch.setattr(FencedSession, "prepare_set_writable", prepare)
         await prepare(session, timeout=timeout)
         harness.replicas[0].pause()
-        harness.mandate.seconds = 0.2  # a later term begins only after this lease has ended
+        harness.lease.seconds = 0.2  # a later term begins only after this lease has ended
 
     monkeypatch.setattr(FencedSession, "prepare_set_writable", hang)
     with pytest.raises(RecoveryInterruptedError, match=r"unknown whether .* is writable"):
         await harness.recover()
     with pytest.raises(RecoveryInterruptedError, match=r"may already be writable.*--accept-loss"):
-        await harness.resume(FakeMandate(term=8))
+        await harness.resume(FakeLease(term=8))
     assert harness.replicas[1].variable("read_only") == "1"
 
 
@@ -56,11 +56,11 @@ async def test_the_failover_waits_for_a_hung_candidate_and_is_then_repeated(harn
     await hang_candidate(harness, monkeypatch)
     harness.replicas[0].resume()
 
-    assert not (await harness.resume(FakeMandate(term=9))).has_successor
+    assert not (await harness.resume(FakeLease(term=9))).has_successor
     assert harness.writable() == []
     assert harness.state() == before
     harness.journal.entries.clear()
-    harness.mandate = FakeMandate(term=10)
+    harness.lease = FakeLease(term=10)
     harness.assert_sound(await harness.recover(), rows=(1,))
 
 
@@ -69,9 +69,9 @@ async def test_a_forced_failover_promotes_another_replica(harness, monkeypatch):
     await kill_master(harness)
     await hang_candidate(harness, monkeypatch)
     try:
-        assert not (await harness.resume(FakeMandate(term=9), is_forced=True)).has_successor
+        assert not (await harness.resume(FakeLease(term=9), is_forced=True)).has_successor
         harness.journal.entries.clear()
-        harness.mandate = FakeMandate(term=10)
+        harness.lease = FakeLease(term=10)
         outcome = await harness.recover(PromotionPolicy(forced=True))
     finally:
         hung.resume()
@@ -97,9 +97,9 @@ async def test_an_unreachable_candidate_counts_as_the_master_unless_it_has_the_o
             sockets.enter_context(connection)
         if has_only_copy:
             with pytest.raises(RecoveryInterruptedError, match="may already be writable"):
-                await harness.resume(FakeMandate(term=9))
+                await harness.resume(FakeLease(term=9))
         else:
-            outcome = await harness.resume(FakeMandate(term=9))
+            outcome = await harness.resume(FakeLease(term=9))
             assert (outcome.successor, outcome.verified) == (lost.key, False)
 
     await harness.poll_all()

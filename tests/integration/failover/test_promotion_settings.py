@@ -20,7 +20,7 @@ from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.fakes import FakeMandate, MemoryCluster
+from tests.support.changes.fakes import FakeLease, MemoryCluster
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.reusable_topology import ReusableTopology, in_parallel
 from tests.support.mysql.server_state import replicates_from, state_of
@@ -195,7 +195,7 @@ async def test_an_interrupted_unapplied_promotion_completes_only_if_the_master_w
 
 async def _resume_in_later_term(harness: RecoveryHarness) -> ChangeResult:
     env = replace(
-        harness.environment(FakeMandate(term=8)), cluster=MemoryCluster(harness.deposed, knows_master=True)
+        harness.environment(FakeLease(term=8)), cluster=MemoryCluster(harness.deposed, knows_master=True)
     )
     try:
         work = DeadMasterRecovery(env, "c", harness.master.key)
@@ -226,7 +226,7 @@ async def test_a_reachable_lost_replica_is_detached(harness: RecoveryHarness) ->
     harness.register(promoted, promotion_rule="prefer")
     harness.master.kill()
 
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
     outcome = await recover(harness, detach_lost=True)
     assert outcome.successor == promoted.key
     assert set(outcome.failures) == {lost.key}
@@ -259,10 +259,10 @@ async def test_a_lost_replica_that_uses_a_master_alias_is_detached_also_by_a_lat
     harness.register(lost, master_key=harness.master.key)  # as the inventory resolves it
     harness.register(chosen, promotion_rule="prefer")
     harness.master.kill()
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, partial(_uninstall_semi_sync, lost))
 
-    async def run(mandate: FakeMandate, *, resumed: bool) -> None:
-        env = replace(harness.environment(mandate), detach_lost=True)
+    async def run(lease: FakeLease, *, resumed: bool) -> None:
+        env = replace(harness.environment(lease), detach_lost=True)
         work = DeadMasterRecovery(env, "c", harness.master.key)
         failed, *replicas = (harness.seen[server.key] for server in harness.topology.servers)
         entries = list(harness.journal.entries)
@@ -273,10 +273,10 @@ async def test_a_lost_replica_that_uses_a_master_alias_is_detached_also_by_a_lat
             await env.sessions.close()
         assert (outcome.successor, set(outcome.failures)) == (chosen.key, {lost.key}), outcome
 
-    await run(FakeMandate(term=7), resumed=False)
+    await run(FakeLease(term=7), resumed=False)
     assert channel(lost)["Source_Host"] == "//localhost"
     _set_source_host(lost, "localhost")
-    await run(FakeMandate(term=8), resumed=True)
+    await run(FakeLease(term=8), resumed=True)
     assert channel(lost)["Source_Host"] == "//localhost", "the journal has the master's aliases"
 
 

@@ -150,5 +150,7 @@ async def test_disabling_apply_promotion_affects_failovers_but_not_takeovers(mak
         assert harness.writable() == [second]
         second.kill()
         plan = (await operate("force-master-failover", second, dry_run=True)).plan
-        assert StepKind.OPEN not in {step.kind for step in (*plan.steps, *rehearsal(operate.node).steps)}
+        assert StepKind.MAKE_WRITABLE not in {
+            step.kind for step in (*plan.steps, *rehearsal(operate.node).steps)
+        }
         assert await recover(operate.node) == first.key and not harness.writable()

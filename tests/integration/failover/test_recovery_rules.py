@@ -14,14 +14,14 @@ import pytest
 
 from services.changes.executor import Executor
 from services.model.records.recoveries import JournalPhase
-from services.mysql.session import MandateOverError
+from services.mysql.session import LeaseEndedError
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.recovery_rules import await_received, restart_master_during_recovery
 from tests.support.mysql.general_log import general_log, start_general_log
@@ -188,7 +188,7 @@ async def test_a_replica_that_dies_after_its_io_thread_was_stopped_is_reported_a
     async def die() -> None:
         await asyncio.to_thread(dies.kill)
 
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, die)
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, die)
     outcome = await harness.recover()
     harness.assert_sound(outcome, rows=(1,), lost=(dies,))
 
@@ -196,22 +196,22 @@ async def test_a_replica_that_dies_after_its_io_thread_was_stopped_is_reported_a
 # Terms and the expected master (rule 6)
 
 
-async def test_a_recovery_stops_when_its_mandate_expires_and_the_next_term_rolls_it_back(
+async def test_a_recovery_stops_when_its_lease_expires_and_the_next_term_rolls_it_back(
     harness: RecoveryHarness,
 ) -> None:
     await harness.poll_all()
     harness.master.kill()
     before = harness.state()
 
-    async def expire_mandate() -> None:
-        harness.mandate.seconds = 0.0
+    async def expire_lease() -> None:
+        harness.lease.seconds = 0.0
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, expire_mandate)
-    with pytest.raises(MandateOverError):
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, expire_lease)
+    with pytest.raises(LeaseEndedError):
         await harness.recover()
     assert harness.writable() == []
-    assert StepKind.OPEN.value not in harness.journal.kinds()
-    outcome = await harness.resume(FakeMandate(term=8))
+    assert StepKind.MAKE_WRITABLE.value not in harness.journal.kinds()
+    outcome = await harness.resume(FakeLease(term=8))
     assert not outcome.has_successor
     assert harness.state() == before, "the next term rolls back the changes"
 
@@ -273,7 +273,7 @@ async def test_the_old_master_is_set_read_only_before_its_gtid_set_is_read(harne
         await asyncio.to_thread(harness.master.start)
         await asyncio.to_thread(start_general_log, harness.master)
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back)
     outcome = await harness.recover()
     assert outcome.has_successor, outcome
     texts = [entry.text for entry in general_log(harness.master)]
@@ -296,10 +296,10 @@ async def test_no_replica_is_repointed_before_the_candidate_is_writable(harness:
     async def record_sources() -> None:
         sources.extend(state["source"] for state in harness.state().values())
 
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, record_sources)
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, record_sources)
     outcome = await harness.recover()
     assert sources == [(harness.master.host, harness.master.port, 1)] * 3
-    made_writable = harness.journal.order(StepKind.OPEN, JournalPhase.DONE)
+    made_writable = harness.journal.order(StepKind.MAKE_WRITABLE, JournalPhase.DONE)
     assert made_writable < harness.journal.order(StepKind.REPOINT, JournalPhase.INTENT)
     harness.assert_sound(outcome)
 
@@ -374,7 +374,7 @@ async def test_an_old_master_that_returns_without_extra_transactions_is_fenced(
         account = harness.topology.accounts.application
         client.append(await asyncio.to_thread(connect, harness.master, account))
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back)
     outcome = await harness.recover()
     assert harness.deposed == [(harness.master.key, outcome.successor)]
     assert harness.master.variable("super_read_only") == "1"
@@ -400,7 +400,7 @@ async def test_an_old_master_that_rejects_the_login_counts_as_alive(harness: Rec
             harness.master.execute, "SET SESSION sql_log_bin = 0", f"ALTER USER '{user}'@'%' ACCOUNT LOCK"
         )
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_refuse)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back_and_refuse)
     try:
         outcome = await harness.recover()
     finally:
@@ -436,11 +436,11 @@ async def test_a_later_term_makes_a_fenced_old_master_writable_again(harness: Re
         raise _LeaderDiedError
 
     restart_master_during_recovery(harness)
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, die)
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, die)
     with pytest.raises(_LeaderDiedError):
         await harness.recover()
     assert harness.writable() == []
-    outcome = await harness.resume(FakeMandate(term=8))
+    outcome = await harness.resume(FakeLease(term=8))
     assert not outcome.has_successor
     assert harness.writable() == [harness.master]
 

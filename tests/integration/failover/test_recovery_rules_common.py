@@ -12,13 +12,13 @@ import pytest
 
 from services.changes.step_errors import RecoveryInterruptedError
 from services.model.records.recoveries import JournalPhase
-from services.mysql.session import FencedSession, MandateOverError
+from services.mysql.session import FencedSession, LeaseEndedError
 from services.planning.eligibility import PromotionPolicy
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.recovery_rules import await_received, is_mariadb, restart_master_during_recovery
 from tests.support.mysql.reusable_topology import ReusableTopology
@@ -89,7 +89,7 @@ async def test_the_candidate_first_catches_up_from_a_replica_that_may_not_be_pro
     harness.master.kill()
     outcome = await harness.recover()
     assert outcome.successor != ahead.key
-    assert StepKind.COVER.value in harness.journal.kinds()
+    assert StepKind.FETCH_MISSING.value in harness.journal.kinds()
     harness.assert_sound(outcome, rows=(1, 2, 3))
 
 
@@ -102,7 +102,7 @@ async def test_the_most_advanced_replica_is_promoted(harness: RecoveryHarness) -
     harness.master.kill()
     outcome = await harness.recover()
     assert outcome.successor == ahead.key
-    assert StepKind.COVER.value not in harness.journal.kinds()
+    assert StepKind.FETCH_MISSING.value not in harness.journal.kinds()
     harness.assert_sound(outcome, rows=(1, 2, 3))
 
 
@@ -143,21 +143,21 @@ async def test_a_newer_term_cancels_the_recovery_before_the_candidate_is_writabl
 ) -> None:
     await harness.poll_all()
     harness.master.kill()
-    newer = FakeMandate(term=8)
+    newer = FakeLease(term=8)
     taken: list[FencedSession] = []
 
     async def take_over() -> None:
         for server in harness.replicas:
             taken.append(await FencedSession.open(server.key, login_of(harness.topology), newer))
 
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, take_over)
-    with pytest.raises((MandateOverError, RecoveryInterruptedError), match=r"whether|newer|guard"):
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, take_over)
+    with pytest.raises((LeaseEndedError, RecoveryInterruptedError), match=r"whether|newer|guard"):
         await harness.recover()
     assert harness.writable() == []
     assert harness.deposed == []
     for session in taken:
         await session.close()
-    outcome = await harness.resume(FakeMandate(term=8))
+    outcome = await harness.resume(FakeLease(term=8))
     assert not outcome.has_successor
     assert harness.writable() == []
 
@@ -184,7 +184,7 @@ async def test_an_aborted_recovery_rolls_back_all_its_changes(harness: RecoveryH
     _master_returns_with_row(harness, 9)
     outcome = await harness.recover()
     assert not outcome.has_successor
-    assert StepKind.COVER.value in harness.journal.kinds()
+    assert StepKind.FETCH_MISSING.value in harness.journal.kinds()
     assert StepKind.SEMI_SYNC_SOURCE.value in harness.journal.kinds()
     assert "has 1 extra transaction" in " ".join(outcome.errors)
     assert harness.state(*harness.replicas) == before
@@ -222,7 +222,7 @@ async def test_semi_sync_is_enabled_before_the_new_master_is_writable(harness: R
         plan = next(entry for entry in reversed(harness.journal.entries) if entry.kind == "plan")
         seen.append(state_of(harness.server(plan.instance)))
 
-    harness.journal.at(StepKind.OPEN, JournalPhase.INTENT, record_candidate_state)
+    harness.journal.at(StepKind.MAKE_WRITABLE, JournalPhase.INTENT, record_candidate_state)
     outcome = await harness.recover()
     (state,) = seen
     named = harness.master.flavour.to_dialect
@@ -279,7 +279,7 @@ async def test_an_old_master_with_a_commit_waiting_for_semi_sync_stays_the_maste
         hanging.append(asyncio.ensure_future(asyncio.to_thread(_insert_ignoring_errors, harness, 3)))
         await asyncio.to_thread(wait_until, lambda: _waits_for_acknowledgement(harness.master))
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back_and_hang)
     outcome = await harness.recover()
     await asyncio.wait_for(hanging[0], 10)
     assert not outcome.has_successor, "the hung commit is in its binary log, so it is ahead of the candidate"

@@ -23,13 +23,13 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.records.recoveries import JournalPhase
 from services.mysql.dialect import modern_columns
 from services.mysql.errors import LostError
-from services.mysql.session import FencedSession, MandateOverError, NewerTermError
+from services.mysql.session import FencedSession, LeaseEndedError, NewerTermError
 from services.planning.eligibility import PromotionPolicy
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.sandbox.server import MySQLServer
 from tests.conftest import MakeTopology
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.recovery_rules import await_received, restart_master_during_recovery
 from tests.support.mysql.general_log import general_log, start_general_log
@@ -289,22 +289,22 @@ async def test_the_server_side_guard_stops_statements_that_are_late_or_lack_the_
 ) -> None:
     """MariaDB's DO ignores errors, so the guard uses a different statement there."""
     server, login = harness.replicas[0], login_of(harness.topology)
-    mandate = FakeMandate()
-    session = await FencedSession.open(server.key, login, mandate)
+    lease = FakeLease()
+    session = await FencedSession.open(server.key, login, lease)
     change = "SET GLOBAL slave_net_timeout = 77"
     await session.act(change, step="1")
     assert server.variable("slave_net_timeout") == "77"
-    await session.read(f"DO RELEASE_LOCK('orchestray:{mandate.setup}')")
-    with pytest.raises(MandateOverError, match="guard"):
+    await session.read(f"DO RELEASE_LOCK('orchestray:{lease.setup}')")
+    with pytest.raises(LeaseEndedError, match="guard"):
         await session.act("SET GLOBAL slave_net_timeout = 78", step="2")
     await session.close()
 
-    session = await FencedSession.open(server.key, login, mandate)
+    session = await FencedSession.open(server.key, login, lease)
     late = "2000-01-01 00:00:00.000000"
-    with pytest.raises(MandateOverError, match="guard"):
+    with pytest.raises(LeaseEndedError, match="guard"):
         await session._guarded("SET GLOBAL slave_net_timeout = 79", late, "3", 1.0)
-    mandate.seconds = 0.0
-    with pytest.raises(MandateOverError):
+    lease.seconds = 0.0
+    with pytest.raises(LeaseEndedError):
         await session.set_writable(step="4")
     await session.close()
     assert server.variable("slave_net_timeout") == "77"
@@ -316,12 +316,12 @@ async def test_a_newer_term_kills_the_session_of_an_older_term_but_not_vice_vers
     harness: RecoveryHarness,
 ) -> None:
     server, login = harness.replicas[0], login_of(harness.topology)
-    older = await FencedSession.open(server.key, login, FakeMandate(term=7))
-    newer = await FencedSession.open(server.key, login, FakeMandate(term=8))
+    older = await FencedSession.open(server.key, login, FakeLease(term=7))
+    newer = await FencedSession.open(server.key, login, FakeLease(term=8))
     with pytest.raises(LostError):
         await older.act("SET GLOBAL slave_net_timeout = 78", step="1")
     with pytest.raises(NewerTermError):
-        await FencedSession.open(server.key, login, FakeMandate(term=7))
+        await FencedSession.open(server.key, login, FakeLease(term=7))
     await newer.set_writable(step="2")
     assert server.variable("read_only") == "0"
     await newer.close()
@@ -351,7 +351,7 @@ async def test_the_old_master_is_set_read_only_and_accounts_that_bypass_it_are_r
         await asyncio.to_thread(start_general_log, harness.master)
         client.append(await asyncio.to_thread(connect, harness.master, application))
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back)
     outcome = await harness.recover()
     promoted = harness.assert_sound(outcome, rows=(1,))
     assert promoted is not harness.master
@@ -440,7 +440,7 @@ async def test_a_replica_is_detached_only_if_its_relay_log_is_applied(harness: R
     harness.write(3)
     await_received(harness)
     _await_executed(harness, replica)
-    env = harness.environment(FakeMandate(term=7))
+    env = harness.environment(FakeLease(term=7))
 
     def step(server: MySQLServer) -> Step:
         source = harness.master.key

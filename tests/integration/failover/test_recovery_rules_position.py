@@ -18,7 +18,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.server_state import replicates_from, state_of
 from tests.support.mysql.servers import Stage
@@ -166,7 +166,7 @@ async def test_an_old_master_that_returns_stays_the_master(harness: RecoveryHarn
     async def come_back() -> None:
         await asyncio.to_thread(harness.master.start)
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back)
     outcome = await harness.recover()
     assert not outcome.has_successor
     assert "the master is not dead" in " ".join(outcome.errors)
@@ -232,7 +232,7 @@ async def test_a_detached_replica_keeps_its_position(harness: RecoveryHarness) -
     harness.write(2)
     end = _binlog_end(harness.master)
     wait_until(lambda: _executed_position(replica) == end)
-    env = harness.environment(FakeMandate(term=7))
+    env = harness.environment(FakeLease(term=7))
     source = harness.master.key
     step = Step(
         number=1,

@@ -72,7 +72,7 @@ async def test_a_request_that_joins_a_recovery_fails_if_another_candidate_is_pro
     first, other = (server.key for server in harness.replicas)
     harness.master.kill()
     view = await node.view()
-    reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     node.coordinator.consider(view)
     await asyncio.wait_for(reached.wait(), 20)
     finding = next(entry for entry in view.findings if entry.analyzed_instance_key == node.order.failed)

@@ -73,7 +73,7 @@ async def test_a_rollback_restores_the_original_source_host_name(harness: Recove
     replica, other = harness.replicas
     before = harness.seen[replica.key]
     _set_source_host(replica, "127.0.0.1")
-    step = Step(number=1, stage=1, kind=StepKind.COVER, instance=replica.key, source=other.key)
+    step = Step(number=1, stage=1, kind=StepKind.FETCH_MISSING, instance=replica.key, source=other.key)
     env = harness.environment()
     try:
         env.state.before[before.key] = before

@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until_async
 pytestmark = pytest.mark.long
 
 
-class FixedMandate:
+class FixedLease:
     setup, term, holder = "standby", 1, "a"
 
     def remaining_seconds(self):
@@ -33,7 +33,7 @@ async def standing_by(stage):
     server, standby = stage.server(), StandbyConnections()
     login = Login(server.user, server.password)
     await standby.keep([server.key], login)
-    sessions = Sessions(login, FixedMandate(), Timing(), standby=standby)
+    sessions = Sessions(login, FixedLease(), Timing(), standby=standby)
     yield server, standby, sessions
     await sessions.close()
     standby.close()

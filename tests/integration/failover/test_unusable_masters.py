@@ -26,7 +26,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.conftest import MakeTopology
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.hosts.namespaces import cut, switched_namespaces, why_no_namespaces
 from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
@@ -189,7 +189,7 @@ async def test_the_next_term_makes_the_master_writable_if_the_leader_dies_after_
     with pytest.raises(DiedError):
         await _replace_running_master(harness)
     assert harness.writable() == []
-    outcome = await harness.resume(FakeMandate(term=8))
+    outcome = await harness.resume(FakeLease(term=8))
     assert not outcome.has_successor
     assert harness.writable() == [harness.master]
     assert all(replicates_from(server, harness.master) for server in harness.replicas)

@@ -26,7 +26,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.conftest import MakeTopology
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
@@ -293,7 +293,7 @@ async def test_a_deposed_master_that_was_made_a_replica_is_left_alone(
 
 async def _fence(harness: RecoveryHarness) -> float:
     began = time.monotonic()
-    session = await FencedSession.open(harness.master.key, login_of(harness.topology), FakeMandate())
+    session = await FencedSession.open(harness.master.key, login_of(harness.topology), FakeLease())
     try:
         await fence(session, step="t")
     finally:

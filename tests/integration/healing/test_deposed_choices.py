@@ -26,12 +26,12 @@ async def _resolve_errant_gtids(name: str, node: LiveNode, old: MySQLServer) -> 
     request = OperationRequest(name=name, key=old.key, by="ann")
     assert await node.deposed.handles_request(request)
     before = old.variable("gtid_executed")
-    shown = await node.deposed.rejoin(request, node.mandate, dry_run=True)
+    shown = await node.deposed.rejoin(request, node.lease, dry_run=True)
     assert f"remain on {old.key}" in shown.plan.notes[0]
     assert old.variable("gtid_executed") == before
     with pytest.raises(ChangeRefusedError, match="has 1 transaction"):
-        await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
-    await node.deposed.rejoin(request, node.mandate)
+        await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.lease)
+    await node.deposed.rejoin(request, node.lease)
 
 
 async def fail_over_and_diverge(harness: RecoveryHarness, folder: Path) -> MySQLServer:
@@ -55,7 +55,7 @@ async def test_the_old_master_rejoins_after_its_errant_gtids_are_injected_or_res
         await node.until(lambda: old.variable("super_read_only") == "1")
         await _resolve_errant_gtids(choice, node, old)
         await node.until(lambda: node.seen(old.key).is_last_check_valid)
-        await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
+        await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.lease)
         new.execute("INSERT INTO app.t VALUES (2)")
         await node.until(lambda: harness.rows(old) == {1, 2, 666})
         assert harness.rows(new) == {1, 2}

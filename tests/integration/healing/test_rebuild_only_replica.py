@@ -22,7 +22,7 @@ async def test_the_only_replica_keeps_its_own_channel_and_account(make_topology,
     try:
         async with live_node(topology, tmp_path) as node:
             request = OperationRequest(name="rebuild", key=replica.key, force=True)
-            result = await node.healing.rebuilds.request(request, node.mandate)
+            result = await node.healing.rebuilds.request(request, node.lease)
             assert "only in the leader's memory" in "; ".join(result.plan.notes)
             await node.until(lambda: node.messages_containing(f"rebuild of {replica.key} done"), 90)
     finally:
@@ -46,7 +46,7 @@ async def test_without_the_clone_plugin_the_refusal_offers_to_restart_a_failed_r
     async with live_node(topology, tmp_path) as node:
         request = OperationRequest(name="rebuild", key=replica.key, force=True)
         with pytest.raises(ChangeRefusedError, match=r"lacks the clone plugin.*start-replica.*errant"):
-            await node.healing.rebuilds.request(request, node.mandate)
+            await node.healing.rebuilds.request(request, node.lease)
 
 
 @pytest.mark.long
@@ -58,6 +58,6 @@ async def test_it_is_refused_before_the_copy_if_the_account_cannot_be_read(make_
     async with live_node(topology, tmp_path) as node:
         request = OperationRequest(name="rebuild", key=replica.key, force=True)
         with pytest.raises(ChangeRefusedError, match=r"GRANT SELECT ON mysql\.slave_master_info"):
-            await node.healing.rebuilds.request(request, node.mandate)
+            await node.healing.rebuilds.request(request, node.lease)
 
     assert replicates_from(replica, master)

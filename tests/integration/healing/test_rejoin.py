@@ -81,7 +81,7 @@ async def test_an_old_master_with_an_errant_transaction_is_only_reported(
         entries = await node.store.audit.page(instance=old.key)
         assert any("save any that you need" in entry.message for entry in entries)
         with pytest.raises(ChangeRefusedError, match="has 1 transaction"):
-            await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.mandate)
+            await node.deposed.rejoin(OperationRequest(name="rejoin", key=old.key), node.lease)
         await asyncio.sleep(3)  # more attempts would have been due
         assert old.query("SHOW REPLICA STATUS") == []
         assert harness.rows(old) == {1, 666}
@@ -98,10 +98,10 @@ async def test_the_report_policy_names_the_rejoin_command_instead_of_running_it(
         await asyncio.to_thread(old.start)
         await node.until(lambda: node.messages_containing(f"`orchestray -c rejoin -i {old.key}`"))
         rejoin = OperationRequest(name="rejoin", key=old.key, by="somebody")
-        shown = await node.deposed.rejoin(rejoin, node.mandate, dry_run=True)
+        shown = await node.deposed.rejoin(rejoin, node.lease, dry_run=True)
         assert [step.kind.value for step in shown.plan.steps][-1] == "rejoin"
         assert old.query("SHOW REPLICA STATUS") == [], "a dry run changes nothing"
-        await node.deposed.rejoin(rejoin, node.mandate)
+        await node.deposed.rejoin(rejoin, node.lease)
         await node.until(lambda: replicates_from(old, new))
         await node.until(lambda: node.messages_containing("it is no longer deposed"))
 

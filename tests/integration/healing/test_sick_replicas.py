@@ -71,7 +71,7 @@ class Watched:
         return rehearse(CLUSTER, master, replicas, promotion_policy(self.node.settings))
 
     async def operate(self, name, server):
-        return await self.node.healing.operate(OperationRequest(name=name, key=server.key), self.node.mandate)
+        return await self.node.healing.operate(OperationRequest(name=name, key=server.key), self.node.lease)
 
 
 @contextlib.asynccontextmanager
@@ -149,7 +149,7 @@ async def test_the_only_replica_can_be_rebuilt_although_it_acknowledges(mysqld, 
         await asyncio.to_thread(setup.cluster.write)
         setup.cluster.supervise(sick, delay=0.1)
         request = OperationRequest(name="rebuild", key=sick.key, force=True)
-        result = await setup.node.healing.rebuilds.request(request, setup.node.mandate)
+        result = await setup.node.healing.rebuilds.request(request, setup.node.lease)
         assert "unprotected" in "; ".join(result.plan.notes)
         await setup.until(lambda: setup.node.messages_containing(f"rebuild of {sick.key} done"), 90)
         await setup.settle(master, sick)
@@ -163,7 +163,7 @@ async def test_the_policy_block_names_the_way_to_rebuild_the_only_replica(mysqld
         break_applier(setup.master, setup.sick)
         request = OperationRequest(name="rebuild", key=setup.sick.key, force=True)
         with pytest.raises(ChangeRefusedError, match="set OnLastReplicaLost to continue"):
-            await setup.node.healing.rebuilds.request(request, setup.node.mandate)
+            await setup.node.healing.rebuilds.request(request, setup.node.lease)
 
 
 @long

@@ -86,7 +86,7 @@ async def _assert_publishes(**keys: object) -> None:
     masters.reported([PublishedMaster(cluster_id="c1", alias="shop", key=InstanceKey("127.0.0.1", 3306))])
     stores = partial(key_value_stores, settings)
     publisher = MasterPublisher(
-        masters, stores, lambda: "mysql/master", acts=lambda: True, report=reports.append
+        masters, stores, lambda: "mysql/master", is_leader=lambda: True, report=reports.append
     )
     task, (store, *_) = asyncio.create_task(publisher.run()), stores()
     try:
@@ -199,7 +199,9 @@ async def test_a_master_is_confirmed_only_if_it_is_writable_and_not_deposed(
     settings = from_mapping(
         {"MySQLTopologyUser": server.user, "MySQLTopologyPassword": server.password}
     ).settings
-    confirm = Publishing(store, lambda: settings, acts=lambda: True, report=reports.append).masters.confirm
+    confirm = Publishing(
+        store, lambda: settings, is_leader=lambda: True, report=reports.append
+    ).masters.confirm
     try:
         server.execute("SET GLOBAL read_only = 1")
         assert [await confirm(server.key) for _ in range(2)] == [False, False]

@@ -122,14 +122,14 @@ async def test_a_configured_query_holds_no_lock_and_keeps_the_servers_mode_and_z
             await asyncio.wait({running})
 
 
-class _NoMandate:
+class _NoLease:
     setup = "test"
 
 
 @pytest.mark.parametrize("ending", ["", ";", " -- comment"])
 async def test_the_credentials_query_runs_under_the_servers_mode(server, ending):
     with with_globals(server, {"sql_mode": "'ANSI,NO_BACKSLASH_ESCAPES'"}):
-        session = await FencedSession.open_for_reading(server.key, LOGIN, _NoMandate(), timeout=20)
+        session = await FencedSession.open_for_reading(server.key, LOGIN, _NoLease(), timeout=20)
         try:
             account = await read_account(session, f"""SELECT "name", 'a\\' || 'b' FROM defaults.t{ending}""")
             assert (account.user, account.password) == ("shop", "a\\b")

@@ -18,7 +18,7 @@ from services.mysql.session import FencedSession
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.operation_runner import run_operation
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.reusable_topology import ReusableTopology
@@ -57,7 +57,7 @@ def _crash_leader_before(monkeypatch: pytest.MonkeyPatch, pattern: str) -> None:
 
 
 async def _resume_in_next_term(harness: RecoveryHarness) -> ChangeResult:
-    env = harness.environment(FakeMandate(term=harness.mandate.term + 1))
+    env = harness.environment(FakeLease(term=harness.lease.term + 1))
     try:
         return await OperationRun(replace(env, state=replace(env.state, decided={}))).resume(
             harness.journal.entries

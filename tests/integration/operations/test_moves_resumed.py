@@ -14,7 +14,7 @@ from services.model.records.recoveries import JournalEntry
 from services.mysql.session import FencedSession
 from services.planning.plan import Plan
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.fakes import FakeMandate, MemoryJournal
+from tests.support.changes.fakes import FakeLease, MemoryJournal
 from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 
 
@@ -61,7 +61,7 @@ def topology(request: pytest.FixtureRequest) -> Iterator[MySQLTopology]:
 
 
 async def _resume_in_next_term(moves: Moves) -> ChangeResult:
-    moves.harness.mandate = FakeMandate(moves.harness.mandate.term + 1)
+    moves.harness.lease = FakeLease(moves.harness.lease.term + 1)
     env = moves.environment()
     try:
         return await OperationRun(env).resume(list(moves.harness.journal.entries))
@@ -80,7 +80,7 @@ async def _interrupt_at_every_message(moves: Moves, there: str, back: str, *, af
         plan = await moves.plan(request)
         assert isinstance(plan, Plan), plan
         moves.harness.journal = MemoryJournal()
-        moves.harness.mandate = FakeMandate(moves.harness.mandate.term + 1)
+        moves.harness.lease = FakeLease(moves.harness.lease.term + 1)
         with pytest.MonkeyPatch.context() as patch, suppress(_LeaderDiedError):
             crash = _LeaderCrash(patch, ends_at, after=after)
             await moves.run(plan)

@@ -199,8 +199,8 @@ async def test_a_later_term_restores_the_managed_channel_after_an_interrupted_fa
     await harness.poll_all()
     await _interrupt_recovery(harness)
     start_general_log(cluster.replica)
-    harness.mandate.term += 1
-    outcome = await harness.resume(harness.mandate)
+    harness.lease.term += 1
+    outcome = await harness.resume(harness.lease)
     assert not outcome.has_successor
     assert cluster.channels()[cluster.main]["Replica_IO_Running"] in ("Connecting", "Preparing")
     _assert_other_channel_untouched(cluster, dump_threads)
@@ -216,9 +216,9 @@ async def test_a_rollback_does_not_restore_a_channel_that_was_removed_meanwhile(
     await _interrupt_recovery(harness)
     main = cluster.dialect.with_channel_name(cluster.main)
     cluster.replica.execute(main.stop_replica, main.reset_replica_all)
-    harness.mandate.term += 1
+    harness.lease.term += 1
     log_length = len(harness.journal.messages)
-    outcome = await harness.resume(harness.mandate)
+    outcome = await harness.resume(harness.lease)
     assert not outcome.has_successor
     assert harness.journal.messages[log_length:] == ["it was interrupted before a server was promoted"]
     assert list(cluster.channels()) == [OTHER_CHANNEL]
@@ -238,8 +238,8 @@ async def test_a_pending_stop_of_the_other_channel_is_not_attributed_to_the_mana
     wait_until(
         lambda: cluster.channels()[OTHER_CHANNEL]["Replica_IO_Running"] == "Connecting", 10, cluster.channels
     )
-    login, mandate = login_of(cluster.harness.topology), cluster.harness.mandate
-    ours = await FencedSession.open(cluster.replica.key, login, mandate)
+    login, lease = login_of(cluster.harness.topology), cluster.harness.lease
+    ours = await FencedSession.open(cluster.replica.key, login, lease)
     ours.select_channel(cluster.harness.seen[cluster.replica.key])
     theirs = await ours.second_session()
     theirs.dialect = other_channel

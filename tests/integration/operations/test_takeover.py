@@ -13,13 +13,13 @@ import pytest
 
 from services.changes.step_errors import ExecutionError
 from services.model.records.recoveries import JournalPhase
-from services.mysql.session import MandateOverError
+from services.mysql.session import LeaseEndedError
 from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.changes.takeovers import resume, take_over
 from tests.support.hosts.promises import check_speed
@@ -191,11 +191,11 @@ async def test_the_next_leader_rolls_back_a_takeover_that_left_no_server_writabl
     harness.journal.at(StepKind.SWITCH, JournalPhase.INTENT, hold_back)
     taking = asyncio.ensure_future(take_over(harness, candidate.key))
     await asyncio.to_thread(wait_until, lambda: not harness.writable(), describe="the master is read-only")
-    harness.mandate.seconds = 0
-    with pytest.raises((ExecutionError, MandateOverError)):
+    harness.lease.seconds = 0
+    with pytest.raises((ExecutionError, LeaseEndedError)):
         await taking
     assert harness.writable() == []
-    outcome = await resume(harness, FakeMandate(term=8))
+    outcome = await resume(harness, FakeLease(term=8))
     assert "interrupted before the new master was writable" in outcome.error
     candidate.execute("START REPLICA SQL_THREAD")
     assert_healthy(harness, client, harness.master)
@@ -207,13 +207,13 @@ async def test_the_next_leader_completes_a_takeover_whose_new_master_is_writable
     new = harness.replicas[0]
 
     async def end() -> None:
-        harness.mandate.seconds = 0
-        raise MandateOverError("the Leader is gone")
+        harness.lease.seconds = 0
+        raise LeaseEndedError("the Leader is gone")
 
     harness.journal.at(StepKind.SEMI_SYNC_SOURCE_OFF, JournalPhase.INTENT, end)
-    with pytest.raises(MandateOverError):
+    with pytest.raises(LeaseEndedError):
         pytest.fail(str(await take_over(harness, new.key)))
-    outcome = await resume(harness, FakeMandate(term=8))
+    outcome = await resume(harness, FakeLease(term=8))
     assert (outcome.error, outcome.successor, outcome.failures) == ("", new.key, {})
     assert_healthy(harness, client, new)
     check_speed(client.longest_gap, 0.5)  # the new master accepts writes before the takeover is resumed
@@ -225,13 +225,13 @@ async def test_a_new_master_that_dies_with_the_leader_is_left_to_a_recovery(harn
 
     async def end() -> None:
         new.kill()
-        harness.mandate.seconds = 0
-        raise MandateOverError("the Leader is gone")
+        harness.lease.seconds = 0
+        raise LeaseEndedError("the Leader is gone")
 
     harness.journal.at(StepKind.SEMI_SYNC_SOURCE_OFF, JournalPhase.INTENT, end)
-    with pytest.raises(MandateOverError):
+    with pytest.raises(LeaseEndedError):
         pytest.fail(str(await take_over(harness, new.key)))
-    outcome = await resume(harness, FakeMandate(term=8))
+    outcome = await resume(harness, FakeLease(term=8))
     assert outcome.successor == new.key
     assert harness.deposed[-1] == (old.key, new.key)
     assert harness.writable() == []
@@ -247,13 +247,13 @@ async def test_an_old_master_that_dies_with_the_leader_is_left_to_a_recovery(
 
     async def end() -> None:
         old.kill()
-        harness.mandate.seconds = 0
-        raise MandateOverError("the Leader is gone")
+        harness.lease.seconds = 0
+        raise LeaseEndedError("the Leader is gone")
 
     harness.journal.at(StepKind.SWITCH, JournalPhase.INTENT, end)
-    with pytest.raises(MandateOverError):
+    with pytest.raises(LeaseEndedError):
         pytest.fail(str(await take_over(harness, new.key)))
-    outcome = await resume(harness, FakeMandate(term=8))
+    outcome = await resume(harness, FakeLease(term=8))
     assert f"{old.key} is now unreachable" in outcome.error
     assert replicates_from(third, new)
 

@@ -56,7 +56,7 @@ async def polled(operate):
 async def rejoin(operate, server):
     await polled(operate)
     request = OperationRequest(name="rejoin", key=server.key)
-    return await operate.node.healing.returning.rejoin(request, operate.node.mandate)
+    return await operate.node.healing.returning.rejoin(request, operate.node.lease)
 
 
 async def take_over(operate, old, new, name=_TAKEOVER):
@@ -219,7 +219,7 @@ async def test_a_replica_that_returns_behind_is_not_rejoined_but_can_be_rebuilt(
         supervisor = Supervisor([absent], delay_seconds=0.1)
         try:
             request = OperationRequest(name="rebuild", key=absent.key, force=True)
-            await node.healing.rebuilds.request(request, node.mandate)
+            await node.healing.rebuilds.request(request, node.lease)
             await node.until(lambda: node.messages_containing(f"rebuild of {absent.key} done"), 60)
             await write(new, absent)
         finally:

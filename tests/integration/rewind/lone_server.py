@@ -17,7 +17,7 @@ from services.planning.plan import Step
 from services.planning.rejoin.rewind import REWINDING
 from services.planning.step_options import RewindOptions
 from services.sandbox.accounts import Accounts, account_statements
-from tests.support.changes.fakes import FakeMandate, MemoryJournal
+from tests.support.changes.fakes import FakeLease, MemoryJournal
 from tests.support.mysql.all_types import read_rows
 from tests.support.mysql.servers import Stage
 from tests.unit.api.memory_node import settings
@@ -52,8 +52,8 @@ class LoneServer:
         return parse_gtids(text, mariadb=self.is_mariadb)
 
     def environment(self):
-        env = dry_run_environment(self._settings, FakeMandate(seconds=600))
-        return replace(env, sessions=Sessions(env.login, env.mandate, env.timing), journal=MemoryJournal())
+        env = dry_run_environment(self._settings, FakeLease(seconds=600))
+        return replace(env, sessions=Sessions(env.login, env.lease, env.timing), journal=MemoryJournal())
 
     async def steps(self, extra=None):
         extra = extra or self.gtids() - self.kept

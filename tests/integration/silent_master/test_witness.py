@@ -274,7 +274,7 @@ async def test_a_witness_that_now_replicates_from_another_source_gives_no_eviden
         wait_until(lambda: replicates_from(witness, source))
         connected = wait_until(lambda: dump_threads(source))
         witnesses = Witnesses(
-            node.store, lambda: node.settings, lambda: node.mandate, node.event, ClusterStates()
+            node.store, lambda: node.settings, lambda: node.lease, node.event, ClusterStates()
         )
         report = await witnesses.test(CLUSTER, node.seen(master.key), chosen, 0.5)
         assert report.text == f"{witness.key} gives no evidence: it now replicates from {source.key}"

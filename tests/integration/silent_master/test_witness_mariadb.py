@@ -11,7 +11,7 @@ import pytest
 from services.changes.failover.witness_receiver import WitnessVerdict, reconnect, watch
 from services.mysql.session import FencedSession
 from tests.conftest import MakeTopology
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.server_state import replicates_from
@@ -67,7 +67,7 @@ async def test_a_witness_far_from_its_master_finds_it_alive(make_mariadb_topolog
             f"CHANGE MASTER TO MASTER_HOST='{far.key.hostname}', MASTER_PORT={far.key.port}",
             "START SLAVE",
         )
-        session = await FencedSession.open(replica.key, login_of(topology), FakeMandate())
+        session = await FencedSession.open(replica.key, login_of(topology), FakeLease())
         try:
             await reconnect(session, 10)
             report = await watch(session, 0.5, was_restarted=True)

@@ -64,13 +64,16 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "an old master is not dialled again": (
         "is opened, and .* takes writes, too",
-        (_plans_without(StepKind.DIAL_OLD_MASTER),),
+        (_plans_without(StepKind.RECHECK_OLD_MASTER),),
     ),
     "a relay log is not executed": (
         "promoted without what was acknowledged",
         (_plans_without(StepKind.DRAIN),),
     ),
-    "others are not read from": ("promoted without what was acknowledged", (_plans_without(StepKind.COVER),)),
+    "others are not read from": (
+        "promoted without what was acknowledged",
+        (_plans_without(StepKind.FETCH_MISSING),),
+    ),
     "rule 3 is removed": (
         "acknowledges .*, and .* has replaced it|promoted without what was acknowledged",
         ((master_recovery, "check_acknowledged_writes", lambda *_: None),),

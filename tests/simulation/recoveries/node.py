@@ -48,7 +48,7 @@ from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 from tests.support.changes.fakes import MemoryCluster
 
-__all__ = ["Journal", "Mandate", "SimulatedNode"]
+__all__ = ["Journal", "LeaderLease", "SimulatedNode"]
 
 _DEFAULTS = Settings(
     RecoverMasterClusterFilters=("*",),
@@ -76,7 +76,7 @@ _CLUSTER = "c"
 _UTC = "2026-11-23T08:00:00Z"
 
 
-class Mandate:
+class LeaderLease:
     setup = "simulated"
     term = 1
 
@@ -418,7 +418,7 @@ class SimulatedNode:
 
         return Environment(
             recovery_uid="simulated",
-            mandate=Mandate(),
+            lease=LeaderLease(),
             sessions=cast(Sessions, self._steps),
             login=Login("", ""),
             journal=journal,

@@ -66,8 +66,8 @@ class Steps:
         self.actions: Mapping[StepKind, Action] = {
             StepKind.STOP_RECEIVER: self._stop_receiver,
             StepKind.DRAIN: self._drain,
-            StepKind.COVER: self._cover,
-            StepKind.DIAL_OLD_MASTER: self._recheck_old_master,
+            StepKind.FETCH_MISSING: self._cover,
+            StepKind.RECHECK_OLD_MASTER: self._recheck_old_master,
             StepKind.SEMI_SYNC_SOURCE: self._semi_sync_source,
             StepKind.SEMI_SYNC_SOURCE_ON: self._semi_sync_source,
             StepKind.SEMI_SYNC_SOURCE_OFF: self._semi_sync_source_off,
@@ -76,7 +76,7 @@ class Steps:
             StepKind.RELEASE_WRITES: self._only_connect,
             StepKind.ACKNOWLEDGE_RECEIVED: self._only_connect,
             StepKind.DEPOSE: self._depose,
-            StepKind.OPEN: self._make_writable,
+            StepKind.MAKE_WRITABLE: self._make_writable,
             StepKind.FORGET_SOURCE: self._forget_source,
             StepKind.REPOINT: self._repoint,
             StepKind.MOVE: self._repoint,
@@ -136,7 +136,7 @@ class Steps:
     async def _drain(self, step: Step, env: Environment) -> None:
         wanted = self.servers.gtids.parse(step.gtid_set)
         server = await self.reach(step.instance)
-        if step.kind is not StepKind.COVER and step.options.starts_applier:
+        if step.kind is not StepKind.FETCH_MISSING and step.options.starts_applier:
             server.is_delayed = False
         elif server.start_discards_relay_log:
             server.retrieved = 0
@@ -146,7 +146,7 @@ class Steps:
             if server.executed != before:
                 before, since = server.executed, self.now()
             is_late = self.now() - since > _PROGRESS_SECONDS
-            if is_late and step.kind is StepKind.COVER and server.receiver is not ThreadState.RUNNING:
+            if is_late and step.kind is StepKind.FETCH_MISSING and server.receiver is not ThreadState.RUNNING:
                 raise StepFailedError(step, f"it cannot read from {step.source}")
             if is_late or server.is_broken:
                 raise NoProgressError(step, "its SQL thread made no progress")

@@ -72,7 +72,7 @@ class Monitor:
     async def load(self) -> None:
         await self.store_sync.load()
         self.inventory.restore([Instance(key=host.key) for host in self._site], self._now())
-        self.store_sync.acts = True
+        self.store_sync.is_leader = True
 
     async def tick(self) -> None:
         """Poll all servers, and do the periodic work of Topology."""

@@ -24,7 +24,7 @@ from services.operations.service import OperationService
 from services.registrations.request import Request, RequestContext
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
-from tests.simulation.recoveries.node import Mandate
+from tests.simulation.recoveries.node import LeaderLease
 from tests.simulation.walks.monitor import Monitor
 from tests.simulation.walks.site import Site
 from tests.simulation.walks.store import open_store
@@ -55,7 +55,7 @@ class WalkNode:
         now: Callable[[], float],
         log: Callable[[str], None],
     ) -> None:
-        self.settings, self.is_up, self.mandate = settings, False, Mandate()
+        self.settings, self.is_up, self.lease = settings, False, LeaderLease()
         self.store = open_store()
         """The DBA's connection to the store, which stays open while the node is down."""
         self._site, self._rng, self._now, self._log = site, rng, now, log
@@ -103,19 +103,19 @@ class WalkNode:
             await self.spawn(self._start())
 
     async def _start(self) -> None:
-        mandate = self.mandate = _next_term(self.mandate)
+        lease = self.lease = _next_term(self.lease)
         store = self._own_store = open_store()
         monitor = self.monitor = Monitor(
             self._site, store, self.settings, self._rng, now=self._now, log=self._log
         )
         coordinator = self.coordinator = build_coordinator(
-            store, settings=lambda: self.settings, mandate=lambda: mandate, observer=monitor
+            store, settings=lambda: self.settings, lease=lambda: lease, observer=monitor
         )
         healing = self.healing = SelfHealing(
             coordinator, lambda: self.settings, OperationService(coordinator), self.spawn
         )
-        monitor.consider = lambda view: (*coordinator.consider(view), *healing.consider(view, mandate))
-        monitor.fence_deposed = lambda server: healing.returning.answered(server, mandate)
+        monitor.consider = lambda view: (*coordinator.consider(view), *healing.consider(view, lease))
+        monitor.fence_deposed = lambda server: healing.returning.answered(server, lease)
         await monitor.load()
         coordinator.elected()
         self.is_up = True
@@ -174,7 +174,7 @@ class WalkNode:
         return [*found, *filter(None, last.all_errors if last is not None else ())]
 
 
-def _next_term(last: Mandate) -> Mandate:
-    mandate = Mandate()
-    mandate.term = last.term + 1
-    return mandate
+def _next_term(last: LeaderLease) -> LeaderLease:
+    lease = LeaderLease()
+    lease.term = last.term + 1
+    return lease

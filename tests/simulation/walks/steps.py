@@ -39,7 +39,7 @@ class WalkSteps(Steps):
             StepKind.AWAIT_REPLICAS: self._await_replicas,
             StepKind.CONFIRM_BLOCKED: self._confirm_blocked,
             StepKind.SEMI_SYNC_SOURCE_ON: self._semi_sync_source_on,
-            StepKind.CLOSE: self._set_read_only,
+            StepKind.SET_READ_ONLY: self._set_read_only,
             StepKind.CHECK_NO_EXTRA: self._check_no_extra,
             StepKind.REJOIN: self._rejoin,
             StepKind.RESTORE_SEMI_SYNC_REPLICA: self._restore_semi_sync_replica,

@@ -10,10 +10,10 @@ from typing import Any
 from services.changes.cluster_view import ClusterView
 from services.config import Settings, settings_for_demo
 from services.model.keys import InstanceKey
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.recovery.coordinator import Coordinator, Observer
 from services.store.store import Store
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 
 __all__ = ["RecordingObserver", "build_coordinator", "running_coordinator"]
 
@@ -52,7 +52,7 @@ def build_coordinator(
     store: Store,
     *,
     settings: Callable[[], Settings] | None = None,
-    mandate: Callable[[], Mandate | None] = FakeMandate,
+    lease: Callable[[], LeaderLease | None] = FakeLease,
     observer: Observer | None = None,
     node_id: str = "token",
 ) -> Coordinator:
@@ -63,7 +63,7 @@ def build_coordinator(
     if settings is None:
         defaults = settings_for_demo(Path(store.database.path)).settings
         settings = lambda: defaults  # noqa: E731
-    return Coordinator(store, settings, mandate, observer or RecordingObserver(), ("host", node_id))
+    return Coordinator(store, settings, lease, observer or RecordingObserver(), ("host", node_id))
 
 
 @asynccontextmanager

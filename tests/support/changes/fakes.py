@@ -1,4 +1,4 @@
-"""In-memory replacements for the leader's mandate, its journal and its `ClusterStore`."""
+"""In-memory replacements for the leader's lease, its journal and its `ClusterStore`."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
@@ -7,7 +7,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.step_kinds import StepKind
 
-__all__ = ["FakeMandate", "MemoryCluster", "MemoryJournal"]
+__all__ = ["FakeLease", "MemoryCluster", "MemoryJournal"]
 
 
 @dataclass
@@ -38,8 +38,8 @@ class MemoryCluster:
 Hook = Callable[[], Awaitable[None]]
 
 
-class FakeMandate:
-    """A mandate to change servers, whose term and remaining time the test sets."""
+class FakeLease:
+    """A leader's lease, whose term and remaining time the test sets."""
 
     def __init__(self, term: int = 7, seconds: float = 30.0) -> None:
         self.setup = "test"

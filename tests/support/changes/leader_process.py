@@ -45,7 +45,7 @@ from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.mysql.poll import PolledServer
-from services.mysql.session import FencedSession, Mandate
+from services.mysql.session import FencedSession, LeaderLease
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
 from services.planning.rejoin.rejoin import REJOIN
@@ -124,8 +124,8 @@ class PollingObserver(RecordingObserver):
         return found
 
 
-class ElectionMandate:
-    """A mandate that is valid while a lease election holds the given term."""
+class ElectionLease:
+    """A lease that is valid while the election holds the given term."""
 
     setup = "test"
 
@@ -249,12 +249,12 @@ async def lead(order: LeaderOptions) -> Report:
     held = await wait_until_async(election.leadership, 20, "the lease is taken")
     settings, events = settings_of(order), PollingObserver(order, store)
 
-    def mandate() -> Mandate | None:
+    def lease() -> LeaderLease | None:
         now = election.leadership()
-        return ElectionMandate(election, now.term) if now is not None else None
+        return ElectionLease(election, now.term) if now is not None else None
 
     coordinator = build_coordinator(
-        store, settings=lambda: settings, mandate=mandate, observer=events, node_id=order.node_id
+        store, settings=lambda: settings, lease=lease, observer=events, node_id=order.node_id
     )
     coordinator.elected()
     operator = OperationService(coordinator)
@@ -265,7 +265,7 @@ async def lead(order: LeaderOptions) -> Report:
         if order.rejoins:
             events.messages.append(f"taken up: {_state(await events.poll(order.failed))}")
             await _rejoin(
-                order, SelfHealing(coordinator, lambda: settings, operator, _spawn).returning, events, mandate
+                order, SelfHealing(coordinator, lambda: settings, operator, _spawn).returning, events, lease
             )
         elif await _master(store) == order.failed:
             view = await actionable_view(order)
@@ -307,10 +307,10 @@ async def _rejoin(
     order: LeaderOptions,
     deposed: ReturningServers,
     events: PollingObserver,
-    mandate: Callable[[], Mandate | None],
+    lease: Callable[[], LeaderLease | None],
 ) -> None:
     """Fence the deposed master and make it a replica, as the leader does once it is reachable."""
-    acting = mandate()
+    acting = lease()
     assert acting is not None
     old = await events.poll(order.failed)
     while not is_fenced(old):

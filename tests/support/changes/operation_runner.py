@@ -64,7 +64,7 @@ class OperationRunner:
             name=name, key=server.key, other=other, argument=argument, force=force, by="somebody"
         )
         view_of = partial(self._view, server.key)
-        return await self._operations.run(request, self.node.mandate, view_of, dry_run=dry_run)
+        return await self._operations.run(request, self.node.lease, view_of, dry_run=dry_run)
 
     async def _view(self, key: InstanceKey, _others: tuple[InstanceKey, ...]) -> ClusterView:
         self.polls += 1

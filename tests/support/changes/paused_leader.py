@@ -2,7 +2,7 @@
 
 Run ``python -m tests.support.changes.paused_leader JSON``, with the keys port, user, password and term. It
 prints ``ready`` and reads a line. After ``act`` it sends a statement. After ``freeze`` it also stops itself
-(SIGSTOP) between the last check of its mandate and sending. It then prints the outcome and exits.
+(SIGSTOP) between the last check of its lease and sending. It then prints the outcome and exits.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from typing import Any
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
 from services.mysql.session import FencedSession
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 
 STATEMENT = "SET GLOBAL max_connections = 77"
 
 
 async def main(given: dict[str, Any]) -> None:
-    mandate = FakeMandate(term=given["term"], seconds=60.0)
+    lease = FakeLease(term=given["term"], seconds=60.0)
     login = Login(given["user"], given["password"])
-    session = await FencedSession.open(InstanceKey("127.0.0.1", given["port"]), login, mandate)
+    session = await FencedSession.open(InstanceKey("127.0.0.1", given["port"]), login, lease)
     print("ready", session._connection.thread_id, flush=True)
     order = await asyncio.to_thread(sys.stdin.readline)
     if order.strip() == "freeze":

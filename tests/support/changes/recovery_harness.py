@@ -27,7 +27,7 @@ from services.planning.step_kinds import StepKind
 from services.planning.timing import Timing
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
-from tests.support.changes.fakes import FakeMandate, MemoryCluster, MemoryJournal
+from tests.support.changes.fakes import FakeLease, MemoryCluster, MemoryJournal
 from tests.support.mysql.reusable_topology import (
     in_parallel,
 )
@@ -40,7 +40,7 @@ from tests.support.waiting import MARGIN, wait_until
 __all__ = ["RecoveryHarness", "login_of"]
 
 # A healthy server must not count as silent because other tests keep the machine busy.
-TIMING = Timing(no_progress=1.0, dial=2.0, statement=3.0)
+TIMING = Timing(no_progress=1.0, reconnect=2.0, statement=3.0)
 """Recoveries give up on a stalled applier after 1 s, so that no test waits for the default of 10 s."""
 
 
@@ -58,7 +58,7 @@ class RecoveryHarness:
     detach_lost: bool = False
     seen: dict[InstanceKey, Instance] = field(default_factory=dict)
     journal: MemoryJournal = field(default_factory=MemoryJournal)
-    mandate: FakeMandate = field(default_factory=FakeMandate)
+    lease: FakeLease = field(default_factory=FakeLease)
     deposed: list[tuple[InstanceKey, InstanceKey]] = field(default_factory=list)
 
     @property
@@ -140,14 +140,14 @@ class RecoveryHarness:
 
     # Recoveries
 
-    def environment(self, mandate: FakeMandate | None = None) -> Environment:
-        mandate = mandate or self.mandate
+    def environment(self, lease: FakeLease | None = None) -> Environment:
+        lease = lease or self.lease
         login = login_of(self.topology)
 
         return Environment(
             recovery_uid="1:test",
-            mandate=mandate,
-            sessions=Sessions(login, mandate, self.timing),
+            lease=lease,
+            sessions=Sessions(login, lease, self.timing),
             login=login,
             journal=self.journal,
             utc_now=lambda: "2026-11-23T08:00:00Z",
@@ -171,9 +171,9 @@ class RecoveryHarness:
         finally:
             await env.sessions.close()
 
-    async def resume(self, mandate: FakeMandate, *, is_forced: bool = False) -> ChangeResult:
+    async def resume(self, lease: FakeLease, *, is_forced: bool = False) -> ChangeResult:
         """Resume the recovery from the journal, as the leader of a later term does."""
-        env = self.environment(mandate)
+        env = self.environment(lease)
         try:
             work = DeadMasterRecovery(env, "c", self.master.key, forced=lambda: NO_KEY if is_forced else None)
             return await asyncio.wait_for(work.resume(list(self.journal.entries)), 60)

@@ -40,4 +40,4 @@ def restart_master_during_recovery(harness: RecoveryHarness, *statements: str) -
         if statements:
             await asyncio.to_thread(harness.master.execute, *statements)
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back)

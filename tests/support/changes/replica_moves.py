@@ -31,7 +31,7 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MARIADB, MYSQL
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import TIMING, RecoveryHarness
 from tests.support.folders import server_directory
 from tests.support.mysql.reusable_topology import in_parallel
@@ -128,10 +128,10 @@ class Moves:
     def instances(self) -> list[Instance]:
         return list(derive(self.harness.seen.values(), [], TreePolicy(), 100.0).instances.values())
 
-    def environment(self, mandate: FakeMandate | None = None) -> Environment:
+    def environment(self, lease: FakeLease | None = None) -> Environment:
         account = self.harness.topology.accounts.replication
         query = f"SELECT '{account.user}' AS user, '{account.password}' AS password" if self.mariadb else ""
-        return replace(self.harness.environment(mandate), credentials_query=query)
+        return replace(self.harness.environment(lease), credentials_query=query)
 
     async def run(self, plan: Plan) -> ChangeResult:
         env = self.environment()

@@ -13,7 +13,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import TreePolicy, derive
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Plan
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 
 __all__ = ["resume", "take_over"]
@@ -42,9 +42,9 @@ async def take_over(
         await env.sessions.close()
 
 
-async def resume(harness: RecoveryHarness, mandate: FakeMandate) -> ChangeResult:
+async def resume(harness: RecoveryHarness, lease: FakeLease) -> ChangeResult:
     """Resume the takeover from the journal, as the leader of a later term does."""
-    env = _environment(harness, mandate)
+    env = _environment(harness, lease)
     try:
         return await asyncio.wait_for(OperationRun(env).resume(list(harness.journal.entries)), 30)
     finally:
@@ -55,5 +55,5 @@ def _derived(harness: RecoveryHarness) -> dict[InstanceKey, Instance]:
     return dict(derive(harness.seen.values(), [], TreePolicy(), 100.0).instances)
 
 
-def _environment(harness: RecoveryHarness, mandate: FakeMandate | None = None) -> Environment:
-    return replace(harness.environment(mandate), credentials_query=harness.topology.flavour.account_query)
+def _environment(harness: RecoveryHarness, lease: FakeLease | None = None) -> Environment:
+    return replace(harness.environment(lease), credentials_query=harness.topology.flavour.account_query)

@@ -32,7 +32,7 @@ from services.store.clusters import StoredCluster
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.coordinators import build_coordinator
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.waiting import wait_until_async
 
 __all__ = ["CLUSTER", "LiveNode", "live_node"]
@@ -59,16 +59,16 @@ class LiveNode:
         self.settings = settings
         self.topology = topology
         self.master = master
-        self.mandate = FakeMandate(term=1, seconds=1000.0)
+        self.lease = FakeLease(term=1, seconds=1000.0)
         self.messages: list[str] = []
         self.promoted_to: list[InstanceKey] = []
         self.inventory = Inventory(inventory_policy(settings))
         self.coordinator = build_coordinator(
-            store, settings=lambda: self.settings, mandate=lambda: self.mandate, observer=self
+            store, settings=lambda: self.settings, lease=lambda: self.lease, observer=self
         )
         self._reaches = reaches
         self._store_sync = StoreSync(store, self.inventory, self.event)
-        self._store_sync.acts = True
+        self._store_sync.is_leader = True
         self._tasks: set[asyncio.Task[None]] = set()
         self.healing = SelfHealing(
             self.coordinator, lambda: self.settings, OperationService(self.coordinator), self._spawn
@@ -114,7 +114,7 @@ class LiveNode:
         changes = self.inventory.observe([seen], now=time.monotonic(), utc=utc_now())
         for instance in changes.polled:
             if instance.key in self._store_sync.clusters.deposed_keys:
-                self._spawn(self.deposed.answered(instance, self.mandate))
+                self._spawn(self.deposed.answered(instance, self.lease))
         if changes.affects_analysis:
             self.analyze_now()
         self.request_poll(*changes.poll_now)
@@ -138,7 +138,7 @@ class LiveNode:
     def analyze_now(self) -> None:
         for view in self.views():
             self.coordinator.consider(view)
-            self.healing.consider(view, self.mandate)
+            self.healing.consider(view, self.lease)
 
     def views(self) -> list[ClusterView]:
         now = time.monotonic()

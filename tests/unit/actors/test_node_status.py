@@ -43,15 +43,15 @@ def make_tracker(folder: Path, **settings: object) -> tuple[StatusTracker, NodeS
 
 def test_the_node_is_the_leader_until_the_reported_deadline(tmp_path: Path, clock: FakeClock) -> None:
     tracker, spec = make_tracker(tmp_path)
-    assert not tracker.acts
+    assert not tracker.is_leader
     tracker.update(Lead(term=4, deadline=103.0, boot=boot_id(), holder=spec.node_id, holder_term=4))
     clock.now = 102.9
-    assert tracker.acts
+    assert tracker.is_leader
     assert tracker.acting() == LeaderInfo(me=spec.node_id, node=spec.node_id, term=4)
     status = tracker.status([])
     assert (status.is_leader, status.active_node.token) == (True, spec.token)
     clock.now = 103.0
-    assert not tracker.acts
+    assert not tracker.is_leader
     assert not tracker.status([]).is_leader
     assert tracker.acting() == LeaderInfo(me=spec.node_id, term=4), "the report is stale"
 

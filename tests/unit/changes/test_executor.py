@@ -17,12 +17,12 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry
 from services.mysql.connection import Login
 from services.mysql.errors import LostError
-from services.mysql.session import MandateOverError
+from services.mysql.session import LeaseEndedError
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.timing import Timing
 from services.store.errors import StaleTermError
-from tests.support.changes.fakes import FakeMandate, MemoryCluster
+from tests.support.changes.fakes import FakeLease, MemoryCluster
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
 
@@ -35,7 +35,7 @@ class ExecutorHarness:
         self.fails: dict[InstanceKey, Callable[[Step], BaseException]] = {}
         self.fails_once: set[InstanceKey] = set()
         self.journal_error: Exception | None = None
-        self.mandate = FakeMandate()
+        self.lease = FakeLease()
         actions = dict.fromkeys(StepKind, self._act)
         monkeypatch.setattr(executor_module, "ALL_ACTIONS", actions)
         self.executor = Executor(self._environment())
@@ -61,8 +61,8 @@ class ExecutorHarness:
         login = Login("u", "p")
         return Environment(
             recovery_uid="1:x",
-            mandate=self.mandate,
-            sessions=Sessions(login, self.mandate, Timing()),
+            lease=self.lease,
+            sessions=Sessions(login, self.lease, Timing()),
             login=login,
             journal=self,
             utc_now=lambda: "2026-11-23T08:00:00Z",
@@ -85,7 +85,7 @@ async def test_intents_are_journaled_first_and_outcomes_with_the_next_intents(
     steps = [
         step(1, 1, StepKind.STOP_RECEIVER, A),
         step(2, 1, StepKind.STOP_RECEIVER, B),
-        step(3, 2, StepKind.OPEN, A),
+        step(3, 2, StepKind.MAKE_WRITABLE, A),
         step(4, 3, StepKind.VERIFY, A),
     ]
     assert await harness.executor.run(steps) == {}
@@ -125,16 +125,16 @@ async def test_a_failed_optional_step_does_not_stop_later_steps(harness: Executo
     assert "verify a" in harness.log
 
 
-async def test_an_expired_mandate_ends_the_run_even_in_an_optional_step(harness: ExecutorHarness) -> None:
-    harness.fails[B] = lambda _: MandateOverError("the leader's lease has ended")
-    with pytest.raises(MandateOverError):
+async def test_an_expired_lease_ends_the_run_even_in_an_optional_step(harness: ExecutorHarness) -> None:
+    harness.fails[B] = lambda _: LeaseEndedError("the leader's lease has ended")
+    with pytest.raises(LeaseEndedError):
         await harness.executor.run([step(1, 1, StepKind.REPOINT, B, required=False)])
 
 
 async def test_no_step_runs_if_its_intent_cannot_be_journaled(harness: ExecutorHarness) -> None:
     harness.journal_error = StaleTermError(7, 8)
     with pytest.raises(StaleTermError):
-        await harness.executor.run([step(1, 1, StepKind.OPEN, A)])
+        await harness.executor.run([step(1, 1, StepKind.MAKE_WRITABLE, A)])
     assert harness.log == []
 
 
@@ -147,15 +147,15 @@ async def test_a_lost_connection_is_retried_once_except_when_making_a_server_wri
     assert harness.log.count("stop-receiver a") == 2
     harness.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
     with pytest.raises(StepFailedError):
-        await harness.executor.run([step(2, 1, StepKind.OPEN, A)])
+        await harness.executor.run([step(2, 1, StepKind.MAKE_WRITABLE, A)])
     assert harness.log.count("open a") == 1
 
 
-async def test_a_lost_connection_is_not_retried_after_the_mandate_has_expired(
+async def test_a_lost_connection_is_not_retried_after_the_lease_has_expired(
     harness: ExecutorHarness,
 ) -> None:
     harness.fails[A] = lambda _: LostError(A, "the session ended", timed_out=False)
-    harness.mandate.seconds = 0.0
+    harness.lease.seconds = 0.0
     with pytest.raises(StepFailedError):
         await harness.executor.run([step(1, 1, StepKind.STOP_RECEIVER, A)])
     assert harness.log.count("stop-receiver a") == 1

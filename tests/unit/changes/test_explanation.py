@@ -111,7 +111,7 @@ def test_recorded_steps_have_their_times_remarks_and_errors() -> None:
         raise OSError("gone")
     succeeded, failed = read_explanation([entry(record_to_json(record))]).steps
     assert (succeeded.step.kind, succeeded.saw, succeeded.error) == (
-        StepKind.DIAL_OLD_MASTER,
+        StepKind.RECHECK_OLD_MASTER,
         ("unreachable: refused",),
         "",
     )

@@ -14,7 +14,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.planning.plan import SemiSync
 from services.planning.step_kinds import StepKind
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
 
@@ -61,7 +61,7 @@ def test_the_saved_state_keeps_the_name_of_the_replication_channel() -> None:
 def test_a_plan_entry_keeps_lost_replicas_and_the_masters_last_position() -> None:
     lost = {InstanceKey("::1", 3307): "it hangs", InstanceKey("db1", 3306): "its disk is full"}
     plan, executed = replace(plan_of(master(), acknowledging("a")), left_out=lost), transactions("m:1-9")
-    entry = plan_entry(dry_run_environment(Settings(), FakeMandate()), plan, executed=executed)
+    entry = plan_entry(dry_run_environment(Settings(), FakeLease()), plan, executed=executed)
 
     (read,) = read_plans([entry], key("m"))
 

@@ -39,7 +39,9 @@ def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
         )
         if given and ast.unparse(node.func) == "implements":  # registers an action
             return False
-        return any(ast.unparse(argument) in ("StepKind.OPEN", "StepKind.SWITCH") for argument in given)
+        return any(
+            ast.unparse(argument) in ("StepKind.MAKE_WRITABLE", "StepKind.SWITCH") for argument in given
+        )
 
     files = [file for package in ("services", "actors", "api") for file in (ROOT / package).rglob("*.py")]
     texts = {file: text for file in files if "StepKind" in (text := file.read_text())}
@@ -236,7 +238,7 @@ def test_a_master_that_has_lost_data_is_replaced_like_a_dead_master(returned):
     )
     assert (site.finding().recovery, site.finding().actionable) == (RecoveryKind.LOST_DATA, True)
     plan = site.failover()
-    assert builders.only_step(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
+    assert builders.only_step(plan, StepKind.RECHECK_OLD_MASTER).options.has_lost_data
     assert builders.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
 
 
@@ -597,7 +599,7 @@ def test_a_writable_replica_of_a_read_only_master_stays_writable_if_a_dba_stoppe
     site.wait(70)
     site.set("a", read_only=False, **({"receiver_state": ThreadState.STOPPED} if was_stopped else {}))
     site.kill("m")
-    closes = [step for step in site.failover().steps if step.kind is StepKind.CLOSE]
+    closes = [step for step in site.failover().steps if step.kind is StepKind.SET_READ_ONLY]
     assert [step.instance for step in closes] == ([] if was_stopped else [key("a")])
 
 

@@ -21,12 +21,12 @@ A, A2, B, B2 = (InstanceKey(name, 3306) for name in ("a1", "a2", "b1", "b2"))
 
 
 class StoreSyncNode:
-    def __init__(self, store: Store, *, acts: bool = True) -> None:
+    def __init__(self, store: Store, *, is_leader: bool = True) -> None:
         self.messages: list[str] = []
         classification = ClassificationPolicy(queried=frozenset({"suggested_cluster_alias"}))
         self.inventory = Inventory(InventoryPolicy(classification=classification))
         self.store_sync = StoreSync(store, self.inventory, lambda _kind, text, *_: self.messages.append(text))
-        self.store_sync.acts = acts
+        self.store_sync.is_leader = is_leader
 
     async def observe(self, *instances: Instance, now: float = 1.0) -> None:
         for instance in instances:
@@ -76,7 +76,7 @@ async def test_the_first_cluster_keeps_a_contested_alias_after_a_restart_and_a_p
     await node.tick(2.0)
     assert len(node.messages) == 1, "it is reported once"
 
-    restarted = StoreSyncNode(store, acts=False)
+    restarted = StoreSyncNode(store, is_leader=False)
     await restarted.store_sync.synchronise()
     await restarted.observe(
         with_shop_alias(master(A)),
@@ -102,7 +102,7 @@ async def test_a_conflict_that_ended_and_begins_again_is_reported_again(store: S
 
 
 async def test_a_follower_forgets_a_cluster_that_the_leader_forgot(store: Store) -> None:
-    leader, follower = StoreSyncNode(store), StoreSyncNode(store, acts=False)
+    leader, follower = StoreSyncNode(store), StoreSyncNode(store, is_leader=False)
     await leader.observe(with_shop_alias(master(A)))
     await follower.store_sync.synchronise()
     cluster = leader.inventory.topology(1.0).clusters[0]

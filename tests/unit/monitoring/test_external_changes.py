@@ -40,7 +40,7 @@ class StoreSyncNode:
         self.messages: list[str] = []
         self.inventory = Inventory(InventoryPolicy())
         self.store_sync = StoreSync(store, self.inventory, self._event)
-        self.store_sync.acts = True
+        self.store_sync.is_leader = True
 
     def _event(self, _kind: str, text: str, *_: object) -> None:
         with closing(sqlite3.connect(self.store.database.path)) as connection:
@@ -179,7 +179,7 @@ async def test_a_writable_deposed_master_is_reinstated_only_after_its_deposal_is
 
 async def test_a_follower_records_no_changes(node: StoreSyncNode) -> None:
     await node.start()
-    node.store_sync.acts = False
+    node.store_sync.is_leader = False
     assert await node.observe(master(NEW), replica(OLD, of=NEW)) == frozenset()
     assert await node.deposed() == [OLD]
 

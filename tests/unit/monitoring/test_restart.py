@@ -34,11 +34,11 @@ LOSSLESS: dict[str, Any] = {
 class NodeProcess:
     """One run of a node: an inventory that is synchronised with ``store``."""
 
-    def __init__(self, store: Store, *, acts: bool = True) -> None:
+    def __init__(self, store: Store, *, is_leader: bool = True) -> None:
         self.store = store
         self.inventory = Inventory(InventoryPolicy())
         self.store_sync = StoreSync(store, self.inventory, lambda *_: None)
-        self.store_sync.acts = acts
+        self.store_sync.is_leader = is_leader
 
     def observe(self, key: InstanceKey, now: float, **facts: Any) -> Instance:
         if key not in self.inventory.instances:
@@ -58,10 +58,10 @@ async def restart(tmp_path: Path) -> AsyncIterator[Any]:
         while running:
             await running.pop().store_sync.close()
 
-    async def start(*, acts: bool = True, beside: bool = False) -> NodeProcess:
+    async def start(*, is_leader: bool = True, beside: bool = False) -> NodeProcess:
         if not beside:
             await stop_all()
-        process = NodeProcess(await Store.open(tmp_path / "orchestray.db"), acts=acts)
+        process = NodeProcess(await Store.open(tmp_path / "orchestray.db"), is_leader=is_leader)
         await process.store_sync.load()
         running.append(process)
         return process
@@ -117,7 +117,7 @@ async def test_a_server_is_restored_even_if_its_stored_state_is_corrupt(restart:
 
 
 async def test_a_follower_does_not_store_servers(restart: Any) -> None:
-    follower = await restart(acts=False)
+    follower = await restart(is_leader=False)
     follower.observe(M, 10.0)
     after = await restart()
     assert not after.inventory.instances

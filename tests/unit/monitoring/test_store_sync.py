@@ -40,15 +40,15 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
     await opened.close()
 
 
-def make_node(store: Store, *, acts: bool = False) -> tuple[Inventory, StoreSync]:
+def make_node(store: Store, *, is_leader: bool = False) -> tuple[Inventory, StoreSync]:
     inventory = Inventory(InventoryPolicy())
     store_sync = StoreSync(store, inventory, lambda *_: None)
-    store_sync.acts = acts
+    store_sync.is_leader = is_leader
     return inventory, store_sync
 
 
 async def test_concurrent_calls_give_a_cluster_only_one_identity(store: Store) -> None:
-    inventory, store_sync = make_node(store, acts=True)
+    inventory, store_sync = make_node(store, is_leader=True)
     observe(inventory, master(), replica(NEW))
     snapshot = inventory.topology(1.0)
     await asyncio.gather(*(store_sync.identify(snapshot) for _ in range(4)))
@@ -77,7 +77,7 @@ async def test_a_follower_adds_and_forgets_servers_as_the_leader_does(store: Sto
 
 
 async def test_a_cluster_without_servers_is_forgotten_with_its_alias(store: Store) -> None:
-    inventory, store_sync = make_node(store, acts=True)
+    inventory, store_sync = make_node(store, is_leader=True)
     observe(inventory, master(), replica(NEW))
     await store_sync.identify(inventory.topology(1.0))
     (record,) = await store.clusters.load()
@@ -89,9 +89,9 @@ async def test_a_cluster_without_servers_is_forgotten_with_its_alias(store: Stor
     assert [record.alias for record in await store.clusters.load()] == ["shop"]
     inventory.forget([NEW], 100.0)
     await store_sync.clusters.forget_empty(100.0, 60.0)
-    store_sync.acts = False
+    store_sync.is_leader = False
     await store_sync.clusters.forget_empty(130.0, 60.0)
-    store_sync.acts = True
+    store_sync.is_leader = True
     await store_sync.clusters.forget_empty(140.0, 60.0)
     await store_sync.clusters.forget_empty(199.0, 60.0)
     assert len(await store.clusters.load()) == 1, "counted from when this node became the leader"
@@ -105,7 +105,7 @@ async def test_a_cluster_without_servers_is_forgotten_with_its_alias(store: Stor
 async def test_a_renamed_server_keeps_its_cluster_and_registrations(
     store: Store,
 ) -> None:
-    inventory, store_sync = make_node(store, acts=True)
+    inventory, store_sync = make_node(store, is_leader=True)
     observe(inventory, master())
     await store_sync.identify(inventory.topology(1.0))
     await store_instances(store, master())
@@ -125,7 +125,7 @@ async def test_a_renamed_server_keeps_its_cluster_and_registrations(
 
 
 async def test_the_leader_does_not_reload_its_servers_from_the_store(store: Store) -> None:
-    inventory, store_sync = make_node(store, acts=True)
+    inventory, store_sync = make_node(store, is_leader=True)
     await store_sync.load()
     observe(inventory, master())
     await store_instances(store, replica(NEW))
@@ -134,7 +134,7 @@ async def test_the_leader_does_not_reload_its_servers_from_the_store(store: Stor
 
 
 async def test_the_leader_learns_the_seeds_of_other_nodes(store: Store) -> None:
-    inventory, store_sync = make_node(store, acts=True)
+    inventory, store_sync = make_node(store, is_leader=True)
     _, follower_sync = make_node(store)
     await store_sync.synchronise()
     follower_sync.seed([OLD, NEW])
@@ -145,7 +145,7 @@ async def test_the_leader_learns_the_seeds_of_other_nodes(store: Store) -> None:
 
 
 async def test_a_seed_of_another_node_that_was_forgotten_stays_forgotten(store: Store) -> None:
-    inventory, store_sync = make_node(store, acts=True)
+    inventory, store_sync = make_node(store, is_leader=True)
     _, follower_sync = make_node(store)
     follower_sync.seed([OLD])
     await follower_sync.synchronise()
@@ -282,7 +282,7 @@ async def test_a_lost_server_that_replicates_again_is_not_downtimed_any_more(sto
         await store.registrations.begin_downtime(downtime)
     await store_sync.synchronise()
     assert inventory.instances[NEW].is_downtimed, "only the leader ends the downtime"
-    store_sync.acts = True
+    store_sync.is_leader = True
     await store_sync.synchronise()
     assert not inventory.instances[NEW].is_downtimed
     assert [downtime.key for downtime in await store.registrations.downtimes(utc_now())] == [OTHER]

@@ -15,11 +15,11 @@ from tests.unit.leadership.replicated_store.members import single_member
 from tests.unit.monitoring.stored_cluster import NEW, OLD, OTHER, master, observe, replica
 
 
-async def _node(store: Store, *, acts: bool) -> tuple[Inventory, StoreSync]:
+async def _node(store: Store, *, is_leader: bool) -> tuple[Inventory, StoreSync]:
     inventory = Inventory(InventoryPolicy())
     store_sync = StoreSync(store, inventory, lambda *_: None, in_raft=True)
     await store_sync.load()
-    store_sync.acts = acts
+    store_sync.is_leader = is_leader
     return inventory, store_sync
 
 
@@ -30,8 +30,8 @@ async def _stored_servers(store: Store) -> dict[InstanceKey, bool]:
 
 async def test_followers_add_and_forget_servers_as_the_leader_does(tmp_path: Path) -> None:
     async with single_member(tmp_path) as member:
-        inventory, leader_sync = await _node(member.store, acts=True)
-        follower_inventory, follower_sync = await _node(member.local, acts=False)
+        inventory, leader_sync = await _node(member.store, is_leader=True)
+        follower_inventory, follower_sync = await _node(member.local, is_leader=False)
         observe(inventory, master(), replica(NEW))
         leader_sync.save(inventory.instances.values())
         assert await _stored_servers(member.local) == {}
@@ -67,11 +67,11 @@ async def test_followers_add_and_forget_servers_as_the_leader_does(tmp_path: Pat
 
 async def test_a_new_leader_proposes_servers_that_only_it_has_discovered(tmp_path: Path) -> None:
     async with single_member(tmp_path) as member:
-        inventory, store_sync = await _node(member.store, acts=False)
+        inventory, store_sync = await _node(member.store, is_leader=False)
         observe(inventory, master(), replica(OTHER))
         await store_sync.identify(inventory.topology(1.0))
         assert await _stored_servers(member.local) == {}
-        store_sync.acts = True
+        store_sync.is_leader = True
         await store_sync.identify(inventory.topology(1.0))
         assert set(await _stored_servers(member.local)) == {OLD, OTHER}
         await store_sync._writer.queue.close()

@@ -68,7 +68,7 @@ async def test_mariadb_12_is_published_only_if_its_read_only_level_is_off(level,
     monkeypatch.setattr(Connection, "open", connect)
     store = await Store.open(tmp_path / "store.db")
     try:
-        publishing = Publishing(store, Settings, acts=lambda: True, report=lambda _: None)
+        publishing = Publishing(store, Settings, is_leader=lambda: True, report=lambda _: None)
         assert await publishing.masters.confirm(builders.key("m")) is (level == "OFF")
     finally:
         await store.close()

@@ -16,11 +16,13 @@ ADVICE = Finding(AnalysisCode.DIFFERENT_GTID_MODES, M, "they differ", "align the
 
 @pytest.fixture
 def sent(monkeypatch):
-    def send(finding, *, acts=True, **keys):
+    def send(finding, *, is_leader=True, **keys):
         messages = []
         monkeypatch.setattr(Webhooks, "send", lambda _, message: messages.append(message))
         (cluster,) = derive([master(M)], [], TreePolicy(), NOW).clusters
-        FindingWebhooks(lambda: settings(**keys), print, acts=lambda: acts).send(finding, cluster, False)
+        FindingWebhooks(lambda: settings(**keys), print, is_leader=lambda: is_leader).send(
+            finding, cluster, False
+        )
         return messages
 
     return send
@@ -29,7 +31,7 @@ def sent(monkeypatch):
 def test_only_the_leader_sends_findings_and_only_on_request(sent):
     assert len(sent(STOPPED, WebhookFindings=True)) == 1
     assert not sent(STOPPED)
-    assert not sent(STOPPED, WebhookFindings=True, acts=False)
+    assert not sent(STOPPED, WebhookFindings=True, is_leader=False)
     assert not sent(ADVICE, WebhookFindings=True)
 
 

@@ -63,12 +63,12 @@ async def test_each_stage_of_an_incident_is_sent_once_by_the_leader(
     tmp_path: Path, webhook: tuple[str, list[Any]]
 ) -> None:
     address, events = webhook
-    store, acts = await Store.open(tmp_path / "store.sqlite3"), False
+    store, is_leader = await Store.open(tmp_path / "store.sqlite3"), False
     reporter = IncidentReporter(
         store,
         lambda: WebhookPolicy(addresses={"WebhookURL": address}),
         pytest.fail,
-        acts=lambda: acts,
+        is_leader=lambda: is_leader,
         node="node-1",
     )
 
@@ -84,7 +84,7 @@ async def test_each_stage_of_an_incident_is_sent_once_by_the_leader(
     )  # fmt: skip
     await store.detections.add(detection, active_seconds=60.0)
     assert await types_after(0) == [], "only the leader sends"
-    acts = True
+    is_leader = True
     assert await types_after(1) == ["failure.detected"]
     again = replace(detection, is_actionable=False)
     await store.detections.add(again, active_seconds=60.0)
@@ -123,7 +123,12 @@ async def test_a_detection_is_sent_before_its_recovery_even_if_stored_later(
     detections = Detections(store, SimpleNamespace(has_detection=lambda _: False), Settings, ("n", "t"))
     policy = WebhookPolicy(addresses={"WebhookURL": address})
     reporter = IncidentReporter(
-        store, lambda: policy, pytest.fail, acts=lambda: True, node="n", unstored=lambda: detections.unstored
+        store,
+        lambda: policy,
+        pytest.fail,
+        is_leader=lambda: True,
+        node="n",
+        unstored=lambda: detections.unstored,
     )
     view = SimpleNamespace(cluster=SimpleNamespace(name="a:3306", alias="orders", id="c1"), instance={}.get)
     finding = SimpleNamespace(
@@ -161,7 +166,7 @@ async def test_a_detection_older_than_a_minute_is_not_sent(
     )  # fmt: skip
     await store.detections.add(old, active_seconds=600.0)
     policy = WebhookPolicy(addresses={"WebhookURL": address})
-    reporter = IncidentReporter(store, lambda: policy, pytest.fail, acts=lambda: True, node="n")
+    reporter = IncidentReporter(store, lambda: policy, pytest.fail, is_leader=lambda: True, node="n")
     await reporter.step()
     await asyncio.sleep(0.05)
     await reporter.stop()
@@ -175,7 +180,7 @@ async def test_an_unprotected_master_opens_an_alert_and_restored_protection_clos
     address, events = webhook
     store = await Store.open(tmp_path / "store.sqlite3")
     policy = WebhookPolicy(addresses={"WebhookURL": address})
-    reporter = IncidentReporter(store, lambda: policy, pytest.fail, acts=lambda: True, node="n")
+    reporter = IncidentReporter(store, lambda: policy, pytest.fail, is_leader=lambda: True, node="n")
     for number, name in enumerate(("add-semi-sync-replica", "suspend-protection", "restore-protection")):
         operation = Recovery(
             uid=f"{number}:ab", analysis_entry=ENTRY, recovery_start_timestamp=utc_now(), term=1, type=name,
@@ -222,7 +227,7 @@ async def test_a_failure_that_ends_by_itself_is_closed_and_opened_again_when_it_
     await store.detections.add(detection, active_seconds=600.0)
     policy = WebhookPolicy(addresses={"WebhookURL": address})
     reporter = IncidentReporter(
-        store, lambda: policy, pytest.fail, acts=lambda: True, node="n", view_of=view_of
+        store, lambda: policy, pytest.fail, is_leader=lambda: True, node="n", view_of=view_of
     )
     assert await types_after(1) == ["failure.detected"]
     is_dead = False

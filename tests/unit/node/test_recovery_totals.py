@@ -33,7 +33,7 @@ def _run(number: int, kind: StepKind, began: float, took: float) -> StepRun:
 
 
 STEPS = [
-    _run(1, StepKind.OPEN, 0.05, 0.02),
+    _run(1, StepKind.MAKE_WRITABLE, 0.05, 0.02),
     _run(2, StepKind.REPOINT, 0.1, 0.05),
     _run(3, StepKind.REPOINT, 0.11, 0.09),
 ]

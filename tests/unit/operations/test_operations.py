@@ -16,7 +16,7 @@ from services.mysql.connection import Connection
 from services.recovery.silent_master.witnesses import Witnesses
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.waiting import wait_until_async
 from tests.unit.recovery.builders import MASTER, REPLICA, view_of
 
@@ -90,7 +90,7 @@ async def test_a_witness_whose_test_has_just_ended_is_not_restored(
     store: Store, tmp_path: Path, connection_attempts: list[InstanceKey]
 ) -> None:
     settings = settings_for_demo(tmp_path / "o.db").settings
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, RecordingObserver(), ClusterStates())
+    witnesses = Witnesses(store, lambda: settings, FakeLease, RecordingObserver(), ClusterStates())
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     left = await store.witnesses.open()
     await store.witnesses.end("c1")
@@ -104,7 +104,7 @@ async def test_a_witness_is_not_restored_during_a_recovery(
     """The recovery has stopped that IO thread. If restarted, it could acknowledge transactions."""
     settings = settings_for_demo(tmp_path / "o.db").settings
     states = ClusterStates()
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, RecordingObserver(), states)
+    witnesses = Witnesses(store, lambda: settings, FakeLease, RecordingObserver(), states)
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     recovery = states.enter("c1", State.CONFIRMING)
     await witnesses.restore(await store.witnesses.open())

@@ -154,7 +154,9 @@ def stage_summaries(plan: FailoverPlan) -> list[str]:
     for step in plan.steps:
         of = f" of {step.source.hostname}" if step.source.hostname else ""
         holding = (
-            f" ({shorten_gtids(step.gtid_set)})" if step.kind in (StepKind.DRAIN, StepKind.COVER) else ""
+            f" ({shorten_gtids(step.gtid_set)})"
+            if step.kind in (StepKind.DRAIN, StepKind.FETCH_MISSING)
+            else ""
         )
         lines.setdefault(step.stage, []).append(f"{step.kind.value} {step.instance.hostname}{of}{holding}")
     return [", ".join(stage) for _, stage in sorted(lines.items())]

@@ -131,4 +131,4 @@ class Site:
 
 
 def makes_writable(plan):
-    return any(step.kind is StepKind.OPEN for step in plan.steps)
+    return any(step.kind is StepKind.MAKE_WRITABLE for step in plan.steps)

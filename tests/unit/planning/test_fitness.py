@@ -108,7 +108,7 @@ def test_the_only_candidate_is_promoted_even_in_offline_mode():
 
 def test_the_successor_first_catches_up_from_an_offline_replica_that_is_ahead():
     plan = plan_of(master(**USUAL), replica("a", "m:1-6", **OFFLINE), replica("b", **USUAL))
-    assert (plan.successor, only_step(plan, StepKind.COVER).source) == (key("b"), key("a"))
+    assert (plan.successor, only_step(plan, StepKind.FETCH_MISSING).source) == (key("b"), key("a"))
 
 
 def test_a_failover_says_when_the_successor_catches_up_from_a_replica_that_skipped_a_transaction():

@@ -29,7 +29,7 @@ def test_a_read_only_master_is_made_writable() -> None:
     plan = plan_make_writable(
         key("m"), servers_of(master(read_only=True, cluster_record=RECORDED)), NO_ROUNDS
     )
-    assert [step.kind for step in plan.steps] == [StepKind.OPEN]
+    assert [step.kind for step in plan.steps] == [StepKind.MAKE_WRITABLE]
     assert plan.successor == key("m")
 
 

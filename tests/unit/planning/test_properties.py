@@ -64,7 +64,7 @@ def _final_transactions(plan: FailoverPlan, candidates: dict[InstanceKey, Candid
     for step in plan.steps:
         if step.kind is StepKind.DRAIN and step.instance == plan.successor:
             has = has | GtidSet.parse(step.gtid_set)
-        if step.kind is StepKind.COVER:
+        if step.kind is StepKind.FETCH_MISSING:
             holder = candidates[step.source]
             drained = any(s.kind is StepKind.DRAIN and s.instance == step.source for s in plan.steps)
             gives = holder.executed | holder.retrieved if drained else holder.executed
@@ -89,7 +89,7 @@ def test_the_successor_gets_every_reachable_transaction_or_the_loss_is_reported(
     for candidate in candidates.values():
         assert candidate.holds - has <= GtidSet.parse(decided.abandoned), "a loss is not reported"
         assert candidate.holds <= has or candidate.key in decided.left_out
-    recheck = next(step for step in decided.steps if step.kind is StepKind.DIAL_OLD_MASTER)
+    recheck = next(step for step in decided.steps if step.kind is StepKind.RECHECK_OLD_MASTER)
     assert GtidSet.parse(recheck.gtid_set) <= has, (
         "the old master's own transactions would be taken for known"
     )

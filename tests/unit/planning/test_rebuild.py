@@ -111,7 +111,7 @@ def test_a_mariadb_replica_with_errant_transactions_is_not_a_donor():
 def test_an_automatic_rebuild_compares_again_before_it_discards_the_relay_log():
     kinds = [step.kind for step in rebuild_plan(master(), running("a"), is_automatic=True).steps]
     assert (
-        kinds.index(StepKind.CLOSE)
+        kinds.index(StepKind.SET_READ_ONLY)
         < kinds.index(StepKind.CHECK_NO_EXTRA)
         < kinds.index(StepKind.FORGET_SOURCE)
     )

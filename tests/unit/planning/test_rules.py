@@ -110,7 +110,7 @@ def test_failover_is_refused_if_only_a_stuck_replica_has_an_acknowledged_write()
 def test_a_replica_that_cannot_drain_still_supplies_its_executed_transactions() -> None:
     policy = PromotionPolicy(undrainable=frozenset({key("a")}))
     plan = plan_of(master(), replica("a", "m:1-6", "m:7"), replica("b", "m:1-5", "m:7"), policy=policy)
-    cover = only_step(plan, StepKind.COVER)
+    cover = only_step(plan, StepKind.FETCH_MISSING)
     assert (cover.instance, cover.source, shorten_gtids(cover.gtid_set)) == (key("b"), key("a"), "m:1-6")
     assert [step.instance for step in steps(plan, StepKind.DRAIN)] == [key("b")]
 
@@ -175,7 +175,7 @@ def test_a_replica_with_errant_transactions_ranks_after_an_equal_one() -> None:
 
 
 def test_errant_transactions_are_not_fetched_by_the_successor() -> None:
-    assert steps(plan_of(master(), replica("a", "m:1-5 a:1-3"), replica("b")), StepKind.COVER) == []
+    assert steps(plan_of(master(), replica("a", "m:1-5 a:1-3"), replica("b")), StepKind.FETCH_MISSING) == []
 
 
 def test_transactions_with_the_masters_uuid_are_never_errant() -> None:
@@ -229,7 +229,7 @@ def test_the_successor_first_catches_up_from_an_ineligible_replica_that_is_ahead
     assert why in reasons(plan, "b")
     assert promotable(plan) == ["a"]
     assert stage_summaries(plan)[:2] == ["drain b (m:6-8)", "cover a of b (m:1-8)"]
-    assert only_step(plan, StepKind.COVER).stage < only_step(plan, StepKind.OPEN).stage
+    assert only_step(plan, StepKind.FETCH_MISSING).stage < only_step(plan, StepKind.MAKE_WRITABLE).stage
 
 
 def test_a_delayed_replica_is_not_promoted() -> None:
@@ -299,7 +299,7 @@ def test_the_successor_does_not_catch_up_from_a_newer_version() -> None:
         replica("c", "m:1-7", version="8.4.3", promotion_rule="must_not"),
     )
     assert stage_summaries(plan)[0] == "cover a of c (m:1-7)"
-    assert [step.source for step in steps(plan, StepKind.COVER)] == [key("c")]
+    assert [step.source for step in steps(plan, StepKind.FETCH_MISSING)] == [key("c")]
 
 
 def test_the_successor_catches_up_from_each_replica_with_unique_transactions() -> None:
@@ -311,9 +311,11 @@ def test_the_successor_catches_up_from_each_replica_with_unique_transactions() -
         replica("c", "m:1-6", "x:1-2"),
     )
     assert plan.successor == key("a")
-    covers = [(step.source.hostname, shorten_gtids(step.gtid_set)) for step in steps(plan, StepKind.COVER)]
+    covers = [
+        (step.source.hostname, shorten_gtids(step.gtid_set)) for step in steps(plan, StepKind.FETCH_MISSING)
+    ]
     assert covers == [("b", "m:1-7 x:1"), ("c", "m:1-6 x:1-2")]
-    stages = [step.stage for step in steps(plan, StepKind.COVER)]
+    stages = [step.stage for step in steps(plan, StepKind.FETCH_MISSING)]
     assert len(set(stages)) == 2, "it catches up from one source at a time"
 
 
@@ -329,7 +331,7 @@ def test_a_designated_replica_overrides_promotion_rules_but_catches_up_first() -
         master(), replica("a", "m:1-5"), replica("b", "m:1-6", promotion_rule="must"), policy=policy
     )
     assert plan.successor == key("a")
-    assert only_step(plan, StepKind.COVER).source == key("b")
+    assert only_step(plan, StepKind.FETCH_MISSING).source == key("b")
 
 
 def test_ties_are_broken_by_data_center_and_by_which_replicas_can_follow() -> None:
@@ -499,7 +501,7 @@ def test_failover_is_refused_if_a_replica_was_moved_externally(facts: dict[str, 
 
 def test_other_replicas_are_repointed_after_the_promotion_or_reported_as_left_out() -> None:
     plan = plan_of(master(), replica("a"), replica("b"), replica("c"), gone=[replica("d")])
-    make_writable = only_step(plan, StepKind.OPEN)
+    make_writable = only_step(plan, StepKind.MAKE_WRITABLE)
     repoints = steps(plan, StepKind.REPOINT)
     assert {step.instance for step in repoints} == {key("b"), key("c")}
     assert all(step.stage > make_writable.stage and step.source == plan.successor for step in repoints)
@@ -511,7 +513,7 @@ def test_other_replicas_are_repointed_after_the_promotion_or_reported_as_left_ou
 
 def test_every_step_before_the_promotion_except_draining_describes_its_undo() -> None:
     plan = plan_of(master(**LOSSLESS), acknowledging("a", promotion_rule="must"), acknowledging("b", "m:1-6"))
-    make_writable = only_step(plan, StepKind.OPEN)
+    make_writable = only_step(plan, StepKind.MAKE_WRITABLE)
     silent = {step.kind for step in plan.steps if step.stage < make_writable.stage and not step.undo}
     assert silent <= {StepKind.DRAIN}, "draining takes nothing away"
 
@@ -570,7 +572,7 @@ def test_semi_sync_settings_are_copied_before_the_successor_is_made_writable() -
     )
     assert step.instance == plan.successor
     assert step.required
-    assert step.stage < only_step(plan, StepKind.OPEN).stage
+    assert step.stage < only_step(plan, StepKind.MAKE_WRITABLE).stage
     assert [s.semi_sync_replica for s in steps(plan, StepKind.REPOINT)] == [True, True]
     assert plan.notes == ()
 
@@ -627,13 +629,13 @@ def test_transactions_from_another_source_are_not_fetched_by_the_successor() -> 
         replica("c", "m:1-4 x:1-9", "m:1-4", channels=EAST_AND_WEST),
     )
     assert plan.successor == key("a")
-    (cover,) = steps(plan, StepKind.COVER)
+    (cover,) = steps(plan, StepKind.FETCH_MISSING)
     assert cover.source == key("b")
     assert shorten_gtids(cover.gtid_set) == "m:1-5"
     plan = plan_of(master(), replica("a", promotion_rule="must"), *(
         replica(name, "m:1-5 x:1-9", channels=EAST_AND_WEST) for name in "bc"
     ))  # fmt: skip
-    assert steps(plan, StepKind.COVER) == []
+    assert steps(plan, StepKind.FETCH_MISSING) == []
 
 
 # Rule 12: the failed master is rechecked before the successor is made writable, and deposed afterwards
@@ -642,7 +644,8 @@ def test_transactions_from_another_source_are_not_fetched_by_the_successor() -> 
 def test_the_failed_master_is_rechecked_before_and_deposed_after_the_promotion() -> None:
     plan = plan_of(master(), replica("a"))
     recheck, make_writable, depose = (
-        only_step(plan, kind) for kind in (StepKind.DIAL_OLD_MASTER, StepKind.OPEN, StepKind.DEPOSE)
+        only_step(plan, kind)
+        for kind in (StepKind.RECHECK_OLD_MASTER, StepKind.MAKE_WRITABLE, StepKind.DEPOSE)
     )
     assert recheck.stage < make_writable.stage < depose.stage
     assert recheck.instance == depose.instance == key("m")
@@ -656,7 +659,7 @@ def test_the_recheck_of_the_old_master_uses_the_successors_final_gtid_set() -> N
     plan = plan_of(
         master(), replica("a", "m:1-4", "m:5", promotion_rule="must"), replica("b", "m:1-5", "m:6-7")
     )
-    assert shorten_gtids(only_step(plan, StepKind.DIAL_OLD_MASTER).gtid_set) == "m:1-7"
+    assert shorten_gtids(only_step(plan, StepKind.RECHECK_OLD_MASTER).gtid_set) == "m:1-7"
 
 
 # Rehearsals: what would happen if the master failed now

@@ -106,7 +106,7 @@ def test_gtid_states_are_compared_by_domain_and_server() -> None:
 
 def test_the_successor_catches_up_from_a_replica_that_is_ahead_in_another_domain() -> None:
     plan = plan_of(master("0-1-9,1-1-4"), replica("a", "0-1-9,1-1-3"), replica("b", "0-1-8,1-1-4"))
-    cover = only_step(plan, StepKind.COVER)
+    cover = only_step(plan, StepKind.FETCH_MISSING)
     assert (plan.successor, cover.source) == (key("a"), key("b"))
     assert cover.gtid_set == "0-1-8,1-1-4"
 
@@ -125,7 +125,7 @@ def test_transactions_from_another_source_are_not_fetched_by_the_successor() -> 
         master(), replica("a", promotion_rule="must"), replica("b", "0-1-5,7-9-3", "0-1-5,7-9-3", **facts)
     )
     assert plan.successor == key("a")
-    assert steps(plan, StepKind.COVER) == []
+    assert steps(plan, StepKind.FETCH_MISSING) == []
 
 
 def test_a_former_masters_transactions_are_not_errant() -> None:
@@ -141,7 +141,7 @@ def test_a_position_in_the_masters_history_implies_all_earlier_transactions() ->
     restored = replica("a", "0-1-9", promotion_rule="must")
     plan = plan_of(master("0-2-3,0-1-9"), restored, replica("b", "0-1-9,0-2-3"))
     assert plan.successor == key("a")
-    assert steps(plan, StepKind.COVER) == []
+    assert steps(plan, StepKind.FETCH_MISSING) == []
 
 
 def test_a_position_implies_no_history_if_the_master_was_never_polled() -> None:
@@ -275,6 +275,6 @@ def test_the_successor_gets_every_transaction_of_every_reachable_replica(
             assert candidates[step.instance].can_apply_relay_log or not any(
                 candidate.can_apply_relay_log for candidate in candidates.values()
             )
-        if step.kind in (StepKind.DRAIN, StepKind.COVER) and step.instance == decided.successor:
+        if step.kind in (StepKind.DRAIN, StepKind.FETCH_MISSING) and step.instance == decided.successor:
             has = has | MariadbGtidSet.parse(step.gtid_set)
     assert all(candidate.holds <= has for candidate in candidates.values())

@@ -68,10 +68,10 @@ def test_the_most_advanced_replica_is_promoted_and_equal_ones_start_at_its_log_e
     assert "up to binlog.000003:500" in plan.left_out[key("a")]
     checks = [step.place for step in steps(plan, StepKind.VERIFY)]
     assert checks == ["b.000001:777", ""]
-    before, make_writable = steps(plan, StepKind.VERIFY)[0], only_step(plan, StepKind.OPEN)
+    before, make_writable = steps(plan, StepKind.VERIFY)[0], only_step(plan, StepKind.MAKE_WRITABLE)
     assert before.stage < make_writable.stage
-    assert steps(plan, StepKind.COVER) == []
-    assert only_step(plan, StepKind.DIAL_OLD_MASTER).by_position
+    assert steps(plan, StepKind.FETCH_MISSING) == []
+    assert only_step(plan, StepKind.RECHECK_OLD_MASTER).by_position
 
 
 def test_binary_log_files_are_ordered_numerically() -> None:

@@ -72,7 +72,7 @@ def test_a_remote_replica_is_not_promoted_but_supplies_its_extra_transactions(
     near, far = replica("a", "m:1-5", **here), replica("b", "m:1-7", promotion_rule="prefer", **there)
     plan = plan_of(master(**here), near, far, policy=policy)
     assert plan.successor == key("a")
-    assert [step.source for step in steps(plan, StepKind.COVER)] == [key("b")]
+    assert [step.source for step in steps(plan, StepKind.FETCH_MISSING)] == [key("b")]
     assert named in reasons(plan, "b")
     assert plan_of(master(**here), near, far).successor == key("b")
     assert named in refusal_of(master(**here), far, policy=policy).reason
@@ -117,4 +117,4 @@ def test_the_successor_is_detached_only_if_it_keeps_its_source() -> None:
     assert stage_summaries(plan_of(master(), replica("a"), policy=kept))[-1] == "detach a of m"
     forgotten = plan_of(master(), replica("a"), policy=PromotionPolicy(detach_promoted=True))
     assert not steps(forgotten, StepKind.DETACH), "there is nothing left to detach"
-    assert point_of_no_return(forgotten.steps).kind is StepKind.OPEN
+    assert point_of_no_return(forgotten.steps).kind is StepKind.MAKE_WRITABLE

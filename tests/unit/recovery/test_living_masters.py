@@ -86,7 +86,7 @@ def test_the_master_is_set_read_only_before_the_io_threads_are_stopped() -> None
     replicas = [server("a", "m"), replace(server("b", "m"), receiver_state=ThreadState.STOPPED)]
     plan = prepend_read_only_step(plan_freeze("c", server("m"), replicas))
     assert [(step.number, step.stage, step.kind) for step in plan.steps] == [
-        (1, 1, StepKind.CLOSE_MASTER),
+        (1, 1, StepKind.FENCE_LIVE_MASTER),
         (2, 2, StepKind.STOP_RECEIVER),
         (3, 2, StepKind.STOP_RECEIVER),
     ]

@@ -72,7 +72,7 @@ def test_a_healthy_cluster_has_a_successor_and_a_complete_plan() -> None:
     assert supposed.rehearsal is not None
     kinds = [step.kind for step in supposed.rehearsal.steps]
     assert kinds[:2] == [StepKind.STOP_RECEIVER] * 2
-    assert {StepKind.OPEN, StepKind.REPOINT, StepKind.VERIFY} <= set(kinds)
+    assert {StepKind.MAKE_WRITABLE, StepKind.REPOINT, StepKind.VERIFY} <= set(kinds)
     stages = [step.stage for step in supposed.rehearsal.steps]
     assert stages == sorted(stages)
     assert set(stages) == set(range(1, max(stages) + 1))

@@ -25,11 +25,11 @@ ORDERS_ON_B = replace(ORDERS, key=B)
 
 class LeaderHarness:
     def __init__(self, keys: dict) -> None:
-        self.acts, self.read_only_servers, self.messages = True, set(), []
+        self.is_leader, self.read_only_servers, self.messages = True, set(), []
         self.masters = CurrentMasters(self._confirm)
         settings = from_mapping(keys).settings
         self.proxysql = ProxySQL(
-            lambda: settings, self.masters, acts=lambda: self.acts, report=self.messages.append
+            lambda: settings, self.masters, is_leader=lambda: self.is_leader, report=self.messages.append
         )
 
     async def _confirm(self, key: InstanceKey) -> bool:
@@ -143,11 +143,11 @@ async def test_only_a_confirmed_master_is_written_and_only_by_the_leader(proxy) 
         assert await gets_no_writes(proxy)
 
         async def confirm_and_lose_the_lease(_key: InstanceKey) -> bool:
-            leader.acts = False
+            leader.is_leader = False
             return True
 
         leader.masters.confirm = confirm_and_lose_the_lease
-        await until(lambda: not leader.acts)
+        await until(lambda: not leader.is_leader)
         async with leader.proxysql.held("c1", A, B, leader.note):  # waits for the running pass
             assert proxy.servers() == {A: "ONLINE"}
 

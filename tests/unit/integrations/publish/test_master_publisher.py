@@ -31,14 +31,14 @@ ORDERS = PublishedMaster(cluster_id="c1", alias="orders", key=OLD)
 
 class PublisherHarness:
     def __init__(self, settings: Settings) -> None:
-        self.messages, self.acts = list[str](), True
+        self.messages, self.is_leader = list[str](), True
         self.read_only_servers, self.confirm_calls = set[InstanceKey](), 0
         self.masters = CurrentMasters(self._confirm)
         self.publisher = MasterPublisher(
             self.masters,
             lambda: key_value_stores(settings),
             lambda: settings.KVClusterMasterPrefix,
-            acts=lambda: self.acts,
+            is_leader=lambda: self.is_leader,
             report=self.messages.append,
         )
 
@@ -125,7 +125,7 @@ async def test_a_master_that_is_no_longer_verified_is_not_rewritten(
 
 async def test_a_node_that_is_not_the_leader_writes_nothing(consul: FakeConsul) -> None:
     async with _running_publisher(**_consul_settings(consul)) as harness:
-        harness.acts = False
+        harness.is_leader = False
         harness.masters.reported([ORDERS])
         await asyncio.sleep(0.2)
         assert consul.transactions == []

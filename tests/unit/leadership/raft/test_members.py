@@ -208,7 +208,7 @@ async def test_connections_recover_after_restarts_of_a_member_under_load(members
 
 
 def notes_of(node):
-    return " ".join(build_member_status(node, acts=False, leader_uri="").notes)
+    return " ".join(build_member_status(node, is_leader=False, leader_uri="").notes)
 
 
 async def test_recovery_is_advised_and_allowed_only_without_a_majority(members):

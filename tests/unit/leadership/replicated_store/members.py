@@ -36,11 +36,11 @@ class Member:
         return self.seat.node.config.node_id
 
     @property
-    def acts(self) -> bool:
+    def is_leader(self) -> bool:
         return self.seat.leadership() is not None
 
     async def wait_until_leader(self) -> None:
-        await wait_until_async(lambda: self.acts, 10, self.seat.status)
+        await wait_until_async(lambda: self.is_leader, 10, self.seat.status)
 
     async def wait_until_applied(self, index: int) -> None:
         await wait_until_async(
@@ -115,7 +115,7 @@ async def three_members(folder: Path, **more: int) -> AsyncIterator[list[Member]
         for number in range(3):
             members.append(await start(folder, ports, number, **more))
             exit_stack.push_async_callback(_stop_member, members, number)
-        await wait_until_async(lambda: any(member.acts for member in members), 15)
+        await wait_until_async(lambda: any(member.is_leader for member in members), 15)
         yield members
 
 

@@ -268,7 +268,7 @@ async def test_the_log_replaces_a_store_that_was_used_without_raft_meanwhile(tmp
 
 async def test_three_members_agree_and_the_next_leader_has_everything(tmp_path: Path) -> None:
     async with three_members(tmp_path, snapshot_every=10, keep_entries=2) as members:
-        leader = next(member for member in members if member.acts)
+        leader = next(member for member in members if member.is_leader)
         held = leader.seat.leadership()
         assert held is not None
         follower = next(member for member in members if member is not leader)
@@ -293,8 +293,8 @@ async def test_three_members_agree_and_the_next_leader_has_everything(tmp_path: 
         assert await late.local.database.read(dump) == await follower.local.database.read(dump) == expected
         await leader.stop()
         left = [member for member in members if member is not leader]
-        await wait_until_async(lambda: any(member.acts for member in left), 10)
-        next_leader = next(member for member in left if member.acts)
+        await wait_until_async(lambda: any(member.is_leader for member in left), 10)
+        next_leader = next(member for member in left if member.is_leader)
         newer = next_leader.seat.leadership()
         assert newer is not None
         assert newer.term > held.term
