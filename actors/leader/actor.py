@@ -172,7 +172,7 @@ class LeaderActor:
         lease = running.election_loop.lease()
         if lease is None:
             raise NotLeaderError("this node is no longer the leader")
-        operation = running.healing.operate(request, lease, dry_run=dry_run)
+        operation = running.operations.operate(request, lease, dry_run=dry_run)
         # The operation continues even if the caller disconnects.
         work = self._operations.start(translate_store_errors(operation))
         try:

@@ -53,12 +53,14 @@ from services.policies.analysis import replication_policy
 from services.policies.polling import login
 from services.recovery.downtimes import end_downtime
 
-__all__ = ["ReturningServers"]
+__all__ = ["REJOIN_REQUESTS", "ReturningServers"]
 
 _PAUSED_RETRY_SECONDS = 4.0
 _MAX_REMEMBERED = 200
 _AUTOMATIC = frozenset({"auto", "rebuild"})
 _ERRANT_GTID_OPERATIONS = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
+REJOIN_REQUESTS = (REJOIN, *_ERRANT_GTID_OPERATIONS)
+"""The operations whose server may be outside its cluster, so that its master must be looked up first."""
 
 
 class ReturningServers:
@@ -341,6 +343,13 @@ class ReturningServers:
         self._reported[key] = text
         await self._store.audit.add(AuditEntry(at=utc_now(), type="deposed", instance=key, message=text))
         self._observer.event("deposed", text, key, cluster)
+
+    async def request(
+        self, request: OperationRequest, lease: LeaderLease, *, dry_run: bool = False
+    ) -> OperationResult:
+        """Run one of the `REJOIN_REQUESTS`. Raises ChangeRefusedError."""
+        run = self.rejoin if await self.handles_request(request) else self._operations.poll_and_run
+        return await run(request, lease, dry_run=dry_run)
 
     async def handles_request(self, request: OperationRequest) -> bool:
         """Return whether the request must go through ``rejoin``, not directly to ``OperationService``."""

@@ -11,13 +11,11 @@ from services.config import Settings
 from services.healing.attempts import Attempts
 from services.healing.durability_keeper import DurabilityKeeper
 from services.healing.rebuilds import Rebuilds
-from services.healing.returning_servers import ReturningServers
-from services.model.keys import NO_KEY, InstanceKey
+from services.healing.returning_servers import REJOIN_REQUESTS, ReturningServers
+from services.model.keys import InstanceKey
 from services.mysql.session import LeaderLease
 from services.operations.service import OperationService
-from services.planning.operations.kinds import Driver, kind_of
-from services.planning.operations.request import OperationRequest
-from services.planning.operations.result import OperationResult
+from services.planning.operations.kinds import Driver, names_run_by
 from services.planning.rejoin.rebuild import REBUILD, is_master_again
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
@@ -37,11 +35,12 @@ class SelfHealing:
         operations: OperationService,
         spawn: Callable[[Coroutine[Any, Any, None]], None],
     ) -> None:
-        self._operations, self._views = operations, coordinator.runner.observer
         self._attempts = attempts = Attempts(spawn)
         self._keeper = DurabilityKeeper(coordinator, operations, attempts)
         self.rebuilds = Rebuilds(coordinator, self._keeper)
         self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
+        operations.register(names_run_by(Driver.REBUILD), self.rebuilds.request)
+        operations.register(REJOIN_REQUESTS, self.returning.request)
 
     def consider(self, view: ClusterView, lease: LeaderLease) -> NotRecovered:
         """Start any healing that is due. Call this after the coordinator, as recoveries take priority."""
@@ -50,21 +49,6 @@ class SelfHealing:
         if master is not None and not view.cluster.is_fragment and is_master_again(master, view.instances):
             self._attempts.start((REBUILD, master.key), partial(self._abandon_rebuild, master.key))
         return self._keeper.consider(view, lease)
-
-    async def operate(
-        self, request: OperationRequest, lease: LeaderLease, *, dry_run: bool = False
-    ) -> OperationResult:
-        """Run any requested operation, including a rebuild or a rejoin. Raises ChangeRefusedError."""
-        if kind_of(request.name).driver is Driver.REBUILD:
-            return await self.rebuilds.request(request, lease, dry_run=dry_run)
-        if await self.returning.handles_request(request):
-            return await self.returning.rejoin(request, lease, dry_run=dry_run)
-        named = {request.other} - {NO_KEY}
-
-        async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
-            return await self._views.fresh_view_of(request.key, (*named, *others))
-
-        return await self._operations.run(request, lease, view_of, dry_run=dry_run)
 
     async def _abandon_rebuild(self, key: InstanceKey) -> None:
         self._attempts.postpone((REBUILD, key), _RETRY_SECONDS)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import Protocol
 
 from services.changes.change import ChangeRun
 from services.changes.cluster_view import ClusterView
@@ -16,6 +18,7 @@ from services.changes.runner import ActiveChange
 from services.changes.saved_transactions import SaveError, TransactionSaver, report_saved
 from services.host.timeouts import wait_for
 from services.model.gtid import GtidSet
+from services.model.keys import NO_KEY, InstanceKey
 from services.mysql.session import LeaderLease
 from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
@@ -38,12 +41,41 @@ _SAVE_SECONDS = 20.0
 _HIDE_ERRANT = (StepKind.INJECT_EMPTY, StepKind.FORGET_ERRANT)
 
 
+class RequestHandler(Protocol):
+    async def __call__(
+        self, request: OperationRequest, lease: LeaderLease, *, dry_run: bool = False
+    ) -> OperationResult: ...
+
+
 class OperationService:
     """Runs requested operations. It must be used only from the leader's event loop."""
 
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator, self._runner = coordinator, coordinator.runner
+        self._handlers: dict[str, RequestHandler] = {}
         coordinator.resumption.register(Driver.OPERATION, partial(resume_operation, self._runner.store))
+
+    def register(self, names: Iterable[str], handler: RequestHandler) -> None:
+        """Leave the requests with these names to a higher layer, as `services.healing` needs for rebuilds."""
+        self._handlers |= dict.fromkeys(names, handler)
+
+    async def operate(
+        self, request: OperationRequest, lease: LeaderLease, *, dry_run: bool = False
+    ) -> OperationResult:
+        """Run any requested operation, or pass it to its registered handler. Raises ChangeRefusedError."""
+        handler = self._handlers.get(request.name, self.poll_and_run)
+        return await handler(request, lease, dry_run=dry_run)
+
+    async def poll_and_run(
+        self, request: OperationRequest, lease: LeaderLease, *, dry_run: bool = False
+    ) -> OperationResult:
+        """Run an operation on new polls of the clusters that it names. Raises ChangeRefusedError."""
+        named = {request.other} - {NO_KEY}
+
+        async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
+            return await self._runner.observer.fresh_view_of(request.key, (*named, *others))
+
+        return await self.run(request, lease, view_of, dry_run=dry_run)
 
     async def run(
         self, request: OperationRequest, lease: LeaderLease, view_of: ViewOf, *, dry_run: bool = False

@@ -13,7 +13,7 @@ from services.changes.change import ChangeRun, Conclusion, Resume
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, Recovery
 from services.mysql.session import LeaderLease
-from services.planning.operations.kinds import OPERATION_KINDS, Driver
+from services.planning.operations.kinds import Driver, names_run_by
 from services.recovery.recovery_change import RecoveryContext
 from services.store.errors import StoreError
 
@@ -32,7 +32,7 @@ class Resumption:
 
     def register(self, driver: Driver, resume: Resume) -> None:
         """Use ``resume`` for every kind of operation that the driver runs."""
-        self._resumers |= {name: resume for name, kind in OPERATION_KINDS.items() if kind.driver is driver}
+        self._resumers |= dict.fromkeys(names_run_by(driver), resume)
 
     def consider(self, recovery: Recovery, lease: LeaderLease) -> None:
         if not self._preconditions.must_wait(_backoff_name(recovery)):

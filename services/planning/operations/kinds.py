@@ -23,7 +23,16 @@ from services.planning.rejoin.rewind import REWIND
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
 
-__all__ = ["OPERATION_KINDS", "TAKEOVERS", "Driver", "Hooks", "OperationKind", "kind_of", "plan_operation"]
+__all__ = [
+    "OPERATION_KINDS",
+    "TAKEOVERS",
+    "Driver",
+    "Hooks",
+    "OperationKind",
+    "kind_of",
+    "names_run_by",
+    "plan_operation",
+]
 
 Planner = Callable[[OperationRequest, Instance, tuple[Instance, ...], OperationPolicy], Plan | Refusal]
 
@@ -207,6 +216,11 @@ TAKEOVERS = frozenset(name for name, kind in OPERATION_KINDS.items() if kind.is_
 def kind_of(name: str) -> OperationKind:
     """Return the kind of an operation, or the defaults for the name of a failover or a repair."""
     return OPERATION_KINDS.get(name, _NO_OPERATION)
+
+
+def names_run_by(driver: Driver) -> tuple[str, ...]:
+    """Return the names of the operations that this driver executes."""
+    return tuple(name for name, kind in OPERATION_KINDS.items() if kind.driver is driver)
 
 
 def plan_operation(

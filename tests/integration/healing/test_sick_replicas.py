@@ -71,7 +71,9 @@ class Watched:
         return rehearse(CLUSTER, master, replicas, promotion_policy(self.node.settings))
 
     async def operate(self, name, server):
-        return await self.node.healing.operate(OperationRequest(name=name, key=server.key), self.node.lease)
+        return await self.node.operations.operate(
+            OperationRequest(name=name, key=server.key), self.node.lease
+        )
 
 
 @contextlib.asynccontextmanager

@@ -173,7 +173,7 @@ class Commands:
     async def _operate(self, host: Host, request: OperationRequest) -> None:
         self._judge.requested[host] = request.name
         try:
-            await self._node.healing.operate(request, self._node.lease)
+            await self._node.operations.operate(request, self._node.lease)
         finally:
             self._judge.requested.pop(host, None)
             self._judge.intervened(host)
@@ -194,7 +194,7 @@ class Commands:
                 writers[0]
             )  # by rebuilding one of two former writers, the DBA chooses the other
         request = replace(request, force=True, argument=ACCEPTS_LOSS * request.force)
-        reply = await node.healing.operate(request, node.lease)
+        reply = await node.operations.operate(request, node.lease)
         is_confirmed = reply.plan.warning or request.argument
         (judge.confirmed_losses.add if is_confirmed else judge.confirmed_losses.discard)(host)
 
@@ -205,7 +205,7 @@ class Commands:
         self._judge.is_forced = request.force
         try:
             if request.name != "recover":
-                await node.healing.operate(replace(request, key=view.cluster.master_key), node.lease)
+                await node.operations.operate(replace(request, key=view.cluster.master_key), node.lease)
             elif finding is None:
                 raise ChangeRefusedError(f"nothing is wrong with {request.key}")
             else:

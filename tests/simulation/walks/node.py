@@ -44,7 +44,7 @@ _TASKS: contextvars.ContextVar[TaskSet | None] = contextvars.ContextVar("tasks",
 
 
 class WalkNode:
-    """``monitor``, ``coordinator`` and ``healing`` are created anew at each start."""
+    """``monitor``, ``coordinator`` and ``operations`` are created anew at each start."""
 
     def __init__(
         self,
@@ -111,9 +111,8 @@ class WalkNode:
         coordinator = self.coordinator = build_coordinator(
             store, settings=lambda: self.settings, lease=lambda: lease, observer=monitor
         )
-        healing = self.healing = SelfHealing(
-            coordinator, lambda: self.settings, OperationService(coordinator), self.spawn
-        )
+        self.operations = OperationService(coordinator)
+        healing = SelfHealing(coordinator, lambda: self.settings, self.operations, self.spawn)
         monitor.consider = lambda view: (*coordinator.consider(view), *healing.consider(view, lease))
         monitor.fence_deposed = lambda server: healing.returning.answered(server, lease)
         await monitor.load()

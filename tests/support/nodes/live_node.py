@@ -70,9 +70,8 @@ class LiveNode:
         self._store_sync = StoreSync(store, self.inventory, self.event)
         self._store_sync.is_leader = True
         self._tasks: set[asyncio.Task[None]] = set()
-        self.healing = SelfHealing(
-            self.coordinator, lambda: self.settings, OperationService(self.coordinator), self._spawn
-        )
+        self.operations = OperationService(self.coordinator)
+        self.healing = SelfHealing(self.coordinator, lambda: self.settings, self.operations, self._spawn)
         self.deposed = self.healing.returning
         self._watchers: dict[InstanceKey, Watcher] = {}
 
