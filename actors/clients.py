@@ -95,7 +95,7 @@ class LeaderClient(ActorClient["LeaderActor"]):
     stop = _leader(lambda leader: leader.stop, seconds=8.0)
 
     # for Topology
-    consider = _leader(lambda leader: leader.consider, seconds=2.0)
+    receive_findings = _leader(lambda leader: leader.receive_findings, seconds=2.0)
     fence_deposed = _leader(lambda leader: leader.fence_deposed, seconds=2.0)
     stand_by = _leader(lambda leader: leader.stand_by, seconds=2.0)
     masters = _leader(lambda leader: leader.masters, seconds=2.0)

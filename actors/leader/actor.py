@@ -127,12 +127,12 @@ class LeaderActor:
 
     # for Topology
 
-    async def consider(self, view: ClusterView) -> NotRecovered:
+    async def receive_findings(self, view: ClusterView) -> NotRecovered:
         """Start any recoveries that the cluster needs, and return why its other problems are not recovered.
 
         This call is idempotent: a recovery that is running or was refused is not started again.
         """
-        return self._started.consider(view) if self._started is not None else ()
+        return self._started.start_recoveries_and_healing(view) if self._started is not None else ()
 
     async def fence_deposed(self, instance: Instance) -> None:
         """Set a reachable deposed master read-only. See `RunningLeader.fence_deposed`."""

@@ -15,21 +15,21 @@ __all__ = ["RecoveryObserver"]
 class RecoveryObserver:
     """The coordinator's `Observer`.
 
-    ``consider`` is called with each refreshed cluster view, and ``promoted`` with a cluster id and master.
+    ``on_fresh_view`` is called with each newly polled view, and ``promoted`` with a cluster id and master.
     """
 
     def __init__(
         self,
         links: LeaderLinks,
         settings: Callable[[], Settings],
-        consider: Callable[[ClusterView], object],
+        on_fresh_view: Callable[[ClusterView], object],
         promoted: Callable[[str, InstanceKey], None],
     ) -> None:
         self.event = links.events.report
         self._topology = links.topology
         self._send = links.send
         self._settings = settings
-        self._consider = consider
+        self._on_fresh_view = on_fresh_view
         self._promoted = promoted
 
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
@@ -49,7 +49,7 @@ class RecoveryObserver:
         self._send(self._poll_again(key))
 
     async def _poll_again(self, key: InstanceKey) -> None:
-        self._consider(await self.fresh_view_of(key))
+        self._on_fresh_view(await self.fresh_view_of(key))
 
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
         """Poll the server's cluster and ``others`` again, and return a view that includes their clusters."""

@@ -108,7 +108,9 @@ class RunningLeader:
             is_leader=lambda: self._is_leader,
             report=lambda text: links.events.report("masters", text, NO_KEY, ""),
         )
-        self.observer = RecoveryObserver(links, settings, self.consider, self.publishing.proxysql.promoted)
+        self.observer = RecoveryObserver(
+            links, settings, self.start_recoveries_and_healing, self.publishing.proxysql.promoted
+        )
         self._member_views = create_member_views(election, settings, self.observer.disputed)
         self.coordinator = Coordinator(
             store,
@@ -191,9 +193,9 @@ class RunningLeader:
     def _is_leader(self) -> bool:
         return self.election_loop.lease() is not None
 
-    def consider(self, view: ClusterView) -> NotRecovered:
-        reasons, lease = self.coordinator.consider(view), self.election_loop.lease()
-        return reasons if lease is None else (*reasons, *self.healing.consider(view, lease))
+    def start_recoveries_and_healing(self, view: ClusterView) -> NotRecovered:
+        reasons, lease = self.coordinator.start_due_recoveries(view), self.election_loop.lease()
+        return reasons if lease is None else (*reasons, *self.healing.start_due_healing(view, lease))
 
     def reloaded(self) -> None:
         self.publishing.masters.wake()

@@ -121,7 +121,7 @@ class TopologyActor:
         running.servers.store_sync.clusters.promoted(cluster_id, failed, successor)
         running.servers.inventory.master_replaced(failed, successor, time.monotonic())
         running.servers.prioritise([failed, successor])
-        running.findings.forget_clusters(str(failed), str(successor))
+        running.handover.forget_clusters(str(failed), str(successor))
         running.gateways.changed()
 
     async def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
@@ -142,7 +142,7 @@ class TopologyActor:
         """Record or withdraw the evidence that no witness could connect to a master, and analyse again."""
         running = self._running
         running.servers.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
-        running.findings.remind(str(master))
+        running.handover.remind(str(master))
         running.analyse([master])
 
     async def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:

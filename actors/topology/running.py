@@ -37,9 +37,9 @@ from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.monitoring.store_sync import StoreSync
 from services.mysql.catalog import is_known_empty
 from services.node.finding_log import FindingLog
-from services.node.finding_reports import Findings
 from services.node.finding_webhooks import FindingWebhooks
 from services.node.health_warnings import collect_warnings
+from services.node.leader_handover import LeaderHandover
 from services.node.log_copies import LogForwarder
 from services.node.login_checks import LoginChecks
 from services.node.recovery_totals import RecoveryTotals
@@ -83,7 +83,7 @@ class RunningTopology:
         self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
         self._leader = LeaderClient()
-        self.findings = Findings(periodic.spawn, self.event, self._consider)
+        self.handover = LeaderHandover(periodic.spawn, self.event, self._send_to_leader)
         self._finding_hooks = FindingWebhooks(
             lambda: self.settings, self.event, is_leader=lambda: store_sync.is_leader
         )
@@ -166,17 +166,17 @@ class RunningTopology:
     def settings(self) -> Settings:
         return self._configuration.settings
 
-    async def _consider(self, view: ClusterView) -> NotRecovered:
+    async def _send_to_leader(self, view: ClusterView) -> NotRecovered:
         """Pass a view to the Leader. If a failover is about to start, routine work makes way for it."""
         cluster, inventory = view.cluster, self.servers.inventory
-        is_due = cluster.master_key not in self.findings.not_acted_upon and any(
+        is_due = cluster.master_key not in self.handover.not_acted_upon and any(
             finding.actionable and finding.analyzed_instance_key == cluster.master_key
             for finding in view.findings
         )
         if is_due and inventory.policy.analysis.recovers_master(cluster.name, cluster.alias):
             self._periodic.spawn(self.servers.polling.hold())
         self._periodic.spawn(self._finding_log.log_failures(view))
-        return await self._leader.consider(packed(view))
+        return await self._leader.receive_findings(packed(view))
 
     async def _log_findings(self) -> None:
         if self.servers.store_sync.is_loaded:  # otherwise downtimes and deposed masters are unknown
@@ -224,10 +224,10 @@ class RunningTopology:
         """
         inventory = self.servers.inventory
         if self.servers.store_sync.is_loaded:  # otherwise downtimes and deposed masters are unknown
-            self.findings.report(inventory, urgent)
+            self.handover.report(inventory, urgent)
         else:
             inventory.findings(time.monotonic(), urgent)
-        if inventory.has_backlog or self.findings.has_backlog:
+        if inventory.has_backlog or self.handover.has_backlog:
             self._has_backlog.set()
 
     async def _work_off_backlog(self) -> None:
@@ -243,12 +243,12 @@ class RunningTopology:
 
     def report_again(self) -> None:
         """Report all problems again, after a change of leadership."""
-        self.findings.forget_reported()
+        self.handover.forget_reported()
         self.analyse()
 
     def report_unresolved(self) -> None:
         """Report the known problems again, because a new registration may allow their recovery."""
-        self.findings.forget_unresolved()
+        self.handover.forget_unresolved()
         self.analyse()
 
     def event(self, kind: str, message: str, instance: InstanceKey, cluster: str) -> None:
@@ -283,7 +283,7 @@ class RunningTopology:
             changed_instances=inventory.changed_instances,
             restated_instances=inventory.restated_instances,
             findings=inventory.last_findings,
-            not_acted_upon=self.findings.not_acted_upon,
+            not_acted_upon=self.handover.not_acted_upon,
             configuration=self._configuration.loaded,
             recoveries_enabled=store_sync.recoveries_enabled,
             store_error=store_sync.last_error,

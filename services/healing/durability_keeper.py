@@ -39,7 +39,7 @@ class DurabilityKeeper:
         self._operations, self._attempts = operations, attempts
         self._observed: dict[str, str] = {}
 
-    def consider(self, view: ClusterView, lease: LeaderLease) -> NotRecovered:
+    def start_due_plans(self, view: ClusterView, lease: LeaderLease) -> NotRecovered:
         """Start any due plans in the background, and return why a restarted master stays read-only."""
         plan = self._next_plan(view)
         if self._runner.observes_only:

@@ -136,7 +136,7 @@ class ReturningServers:
                     "observe", f"the deposed master {record.key} is back: {why}", record.key, ""
                 )
 
-    def consider(self, view: ClusterView, lease: LeaderLease) -> None:
+    def start_due_rejoins(self, view: ClusterView, lease: LeaderLease) -> None:
         """Start background attempts to rejoin replicas that missed a failover or cannot read a relay log."""
         master = view.instance(view.cluster.master_key)
         if master is not None and master.is_last_check_valid and not view.cluster.is_fragment:

@@ -42,13 +42,13 @@ class SelfHealing:
         operations.register(names_run_by(Driver.REBUILD), self.rebuilds.request)
         operations.register(REJOIN_REQUESTS, self.returning.request)
 
-    def consider(self, view: ClusterView, lease: LeaderLease) -> NotRecovered:
+    def start_due_healing(self, view: ClusterView, lease: LeaderLease) -> NotRecovered:
         """Start any healing that is due. Call this after the coordinator, as recoveries take priority."""
-        self.returning.consider(view, lease)
+        self.returning.start_due_rejoins(view, lease)
         master = view.instance(view.cluster.master_key)
         if master is not None and not view.cluster.is_fragment and is_master_again(master, view.instances):
             self._attempts.start((REBUILD, master.key), partial(self._abandon_rebuild, master.key))
-        return self._keeper.consider(view, lease)
+        return self._keeper.start_due_plans(view, lease)
 
     async def _abandon_rebuild(self, key: InstanceKey) -> None:
         self._attempts.postpone((REBUILD, key), _RETRY_SECONDS)

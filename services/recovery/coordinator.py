@@ -136,7 +136,7 @@ class Coordinator:
         self._preconditions.clear()
         self._repairs.reset()
 
-    def consider(self, view: ClusterView) -> NotRecovered:
+    def start_due_recoveries(self, view: ClusterView) -> NotRecovered:
         """Start the cluster's due recoveries without waiting. Return why any others were not started."""
         lease, not_recovered = self._lease(), []
         current = tuple(
@@ -146,7 +146,7 @@ class Coordinator:
         if may_prepare and self.runner.observes_only:
             may_prepare = False
             self._report_silence(view)
-        self._silent.consider(
+        self._silent.watch_if_silent(
             view, may_test=may_prepare and not self.runner.is_outdated(view, view.cluster.master_key)
         )
         for finding in view.findings:
@@ -157,11 +157,11 @@ class Coordinator:
             if lease is not None:
                 self._reason_events.report(view, finding, why)
         if lease is not None:
-            self._detections.consider(view, self._member_views.without_unconfirmed(current))
+            self._detections.register_due(view, self._member_views.without_unconfirmed(current))
             if self._failovers.may_start(view) and may_prepare:
-                self._ready.consider(view, lease)
-                self._dump_threads.consider(view, lease)
-                self._member_views.consider(view)
+                self._ready.open_if_suspect(view, lease)
+                self._dump_threads.start_killing(view, lease)
+                self._member_views.query_in_advance(view)
         failing = {finding.analyzed_instance_key for finding in view.findings if finding.actionable}
         healthy = {instance.key for instance in view.instances} - failing
         self._preconditions.healthy(healthy)
@@ -186,7 +186,7 @@ class Coordinator:
             return self._preconditions.excluded(view, finding)
         why: NoRecoveryReason | None = AWAITS_POLL
         if not self.runner.is_outdated(view, finding.analyzed_instance_key):
-            why = self._handler_for(view, finding).consider(view, finding, lease)
+            why = self._handler_for(view, finding).start_if_allowed(view, finding, lease)
         if why is not None:
             self._polls.schedule(view, finding, why)
         return why
@@ -322,7 +322,7 @@ class Coordinator:
         unfinished = await self._store.unfinished(utc_now())
         self._preconditions.take_over(unfinished.recoveries_off)
         for entry in unfinished.recoveries:
-            self.resumption.consider(entry.recovery, lease)
+            self.resumption.resume_if_due(entry.recovery, lease)
         await self._witnesses.restore(unfinished.witnesses)  # may block on hung servers
 
     async def stop(self) -> None:

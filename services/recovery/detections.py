@@ -67,7 +67,7 @@ class Detections:
         """The servers whose detection is not in the store yet. Their recovery may already have ended."""
         return frozenset(self._unstored)
 
-    def consider(self, view: ClusterView, confirmed: Iterable[ReplicationAnalysis]) -> None:
+    def register_due(self, view: ClusterView, confirmed: Iterable[ReplicationAnalysis]) -> None:
         """Register due findings in the background. A failure that ends and recurs is registered again.
 
         ``confirmed`` omits the view's findings that rest on old polls or that no raft majority shares.

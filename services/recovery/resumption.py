@@ -34,7 +34,7 @@ class Resumption:
         """Use ``resume`` for every kind of operation that the driver runs."""
         self._resumers |= dict.fromkeys(names_run_by(driver), resume)
 
-    def consider(self, recovery: Recovery, lease: LeaderLease) -> None:
+    def resume_if_due(self, recovery: Recovery, lease: LeaderLease) -> None:
         if not self._preconditions.must_wait(_backoff_name(recovery)):
             self._start(recovery, lease)
 

@@ -38,7 +38,7 @@ class StaleDumpThreads:
         self._handled: dict[InstanceKey, float] = {}  # by replica: when it was last seen before the kill
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
-    def consider(self, view: ClusterView, lease: LeaderLease) -> None:
+    def start_killing(self, view: ClusterView, lease: LeaderLease) -> None:
         """Start killing the stale dump threads on the cluster's master in the background."""
         master, cluster_id = view.instance(view.cluster.master_key), view.cluster.id
         if master is None or cluster_id in self._tasks:

@@ -34,7 +34,7 @@ class Failovers:
         """Return whether the cluster is free for a failover. A cluster without an id always is."""
         return not view.cluster.id or self._runner.locks.is_free(view.cluster.id, Failover.state)
 
-    def consider(
+    def start_if_allowed(
         self, view: ClusterView, finding: ReplicationAnalysis, lease: LeaderLease
     ) -> NoRecoveryReason | None:
         """Start a failover, or return why it cannot start. Return None if it is started or running."""

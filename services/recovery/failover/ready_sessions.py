@@ -53,7 +53,7 @@ class PreparedSessions:
     async def stand_by(self, keys: Collection[InstanceKey]) -> None:
         await self._standby.keep(keys, login(self._settings()))
 
-    def consider(self, view: ClusterView, lease: LeaderLease) -> None:
+    def open_if_suspect(self, view: ClusterView, lease: LeaderLease) -> None:
         """Start opening sessions in the background when the cluster's master first becomes suspect."""
         master = view.instance(view.cluster.master_key)
         if master is None:

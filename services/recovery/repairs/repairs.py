@@ -45,7 +45,7 @@ class Repairs:
         self._left: dict[InstanceKey, str] = {}
         """The replicas that the last attempt could not move, and why. A retry waits until this changes."""
 
-    def consider(
+    def start_if_allowed(
         self, view: ClusterView, finding: ReplicationAnalysis, lease: LeaderLease
     ) -> NoRecoveryReason | None:
         """Start a repair, or return why it cannot start. Return None if it is started or running."""

@@ -140,7 +140,7 @@ class FailureQuorum:
         self._disputed(key, self._disputes[key].facts)  # repeated in case the Topology actor has restarted
         return _DISPUTED_BEFORE
 
-    def consider(self, view: ClusterView) -> None:
+    def query_in_advance(self, view: ClusterView) -> None:
         """Query the members in the background about a suspect or disputed master, ahead of any recovery."""
         self.query_if_suspect(view)
         for finding in view.findings:

@@ -31,7 +31,7 @@ class SilentMasters:
         self._silences: dict[str, SilentMasterWatch] = {}  # by cluster id
         self._tasks = TaskSet()
 
-    def consider(self, view: ClusterView, *, may_test: bool) -> None:
+    def watch_if_silent(self, view: ClusterView, *, may_test: bool) -> None:
         """Start or stop watching the cluster's master in the background."""
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
         if master is None or cluster.is_fragment:

@@ -120,7 +120,7 @@ async def test_a_recovery_reuses_connections_opened_while_the_master_was_suspect
     node = nodes[0]
     harness.master.kill()
     view = await node.view()
-    node.coordinator.consider(replace(view, findings=()))
+    node.coordinator.start_due_recoveries(replace(view, findings=()))
     opened = await wait_until_async(lambda: all(lock_holders(harness)) and lock_holders(harness))
     reached, proceed = node.hold_before(StepKind.STOP_RECEIVER, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover(view))
@@ -137,7 +137,7 @@ async def test_prepared_connections_are_closed_if_no_recovery_follows(
     node = nodes[0]
     harness.master.kill()
     in_doubt = replace(await node.view(), findings=())
-    node.coordinator.consider(in_doubt)
+    node.coordinator.start_due_recoveries(in_doubt)
     await wait_until_async(lambda: all(lock_holders(harness)))
     await wait_until_async(lambda: not any(lock_holders(harness)))
     assert await node.recoveries() == ()
@@ -159,14 +159,14 @@ async def test_a_non_actionable_failure_is_reported_once_after_it_has_lasted_a_s
     began = time.monotonic()
 
     async def detections() -> tuple[FailureDetection, ...]:
-        node.coordinator.consider(unreachable)
+        node.coordinator.start_due_recoveries(unreachable)
         return await node.store.detections.page(now=utc_now())
 
     (detection,) = await wait_until_async(detections)
     assert time.monotonic() - began > 1.0
     assert (detection.analysis_entry.analysis, detection.is_actionable) == ("UnreachableMaster", False)
     assert await node.recoveries() == ()
-    node.coordinator.consider(replace(view, findings=()))
+    node.coordinator.start_due_recoveries(replace(view, findings=()))
     assert len(await detections()) == 1, "the same failure is not reported again"
 
 
@@ -252,7 +252,7 @@ async def test_a_promotion_blocks_the_next_automatic_recovery(
     view = await nodes[0].view()
     await nodes[0].recover(view)
     before = harness.state()
-    nodes[1].coordinator.consider(view)
+    nodes[1].coordinator.start_due_recoveries(view)
     await wait_until_async(lambda: not nodes[1].coordinator.busy_clusters, 20)
     assert any("blocked" in line for line in nodes[1].events.messages)
     assert len(await nodes[0].recoveries()) == 1
@@ -422,16 +422,16 @@ async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
     harness.master.kill()
     gone.kill()
     view = await node.view()
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     assert len(await node.recoveries()) == 1
     until = time.monotonic() + 1.1  # the pause after a first failure is a second
     await wait_until_async(lambda: time.monotonic() > until)
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     assert not node.coordinator.busy_clusters, "nothing has changed"
     gone.start()
     wait_until(lambda: state_of(gone)["receives"])
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     assert node.coordinator.busy_clusters
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     assert len(harness.writable()) == 1
@@ -455,14 +455,14 @@ async def test_a_failover_that_was_refused_because_the_replicas_stalled_briefly_
         view = await node.view()
         with monkeypatch.context() as patch:
             patch.setattr(Sessions, "prepare", connect_and_stall)
-            node.coordinator.consider(view)
+            node.coordinator.start_due_recoveries(view)
             await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
         for replica in harness.replicas:
             replica.resume()
         assert harness.writable() == []
         deadline = time.monotonic() + 10 * MARGIN
         while not harness.writable() and time.monotonic() < deadline:
-            node.coordinator.consider(await node.view())
+            node.coordinator.start_due_recoveries(await node.view())
             await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
     assert len(harness.writable()) == 1
 
@@ -503,11 +503,11 @@ async def test_no_automatic_recovery_begins_while_recoveries_are_disabled(
     await node.store.registrations.disable_recoveries()
     await node.coordinator.synchronise()
     harness.master.kill()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     assert not node.coordinator.busy_clusters
     await node.store.registrations.enable_recoveries()
     await node.coordinator.synchronise()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     assert len(harness.writable()) == 1
 
@@ -534,7 +534,7 @@ async def test_a_node_that_is_not_the_leader_recovers_nothing(
     node.lease = None  # type: ignore[assignment]
     with pytest.raises(ChangeRefusedError, match="is not the leader"):
         await node.recover(view)
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     assert not node.coordinator.busy_clusters
     assert await node.recoveries() == ()
 

@@ -90,7 +90,7 @@ class ConfigurableNode(CoordinatorNode):
         task.add_done_callback(self._poll_tasks.discard)
 
     async def _poll(self) -> None:
-        self.coordinator.consider(await self.fresh_view())
+        self.coordinator.start_due_recoveries(await self.fresh_view())
         self.poll_times.append(time.monotonic())
 
     async def fresh_view(self) -> ClusterView:
@@ -124,7 +124,7 @@ async def test_without_a_hold_down_the_recovery_begins_at_once(
     harness: RecoveryHarness, node: ConfigurableNode
 ) -> None:
     harness.master.kill()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     assert node.coordinator.busy_clusters
     await node.wait_until_idle()
     assert len(harness.writable()) == 1
@@ -141,7 +141,7 @@ async def test_a_lasting_failure_is_recovered_as_soon_as_the_hold_down_ends(
     seen = time.monotonic()
     # Without the periodic polls, only the poll at the end of the hold-down can start the recovery.
     with mock.patch("services.recovery.scheduled_polls._POLL_PAUSE_SECONDS", (0.02, 600.0)):
-        node.coordinator.consider(view)
+        node.coordinator.start_due_recoveries(view)
         assert not node.coordinator.busy_clusters
         began = await wait_until_async(lambda: node.began, 20)
     assert began - seen >= 1.5
@@ -159,16 +159,16 @@ async def test_a_master_that_is_back_within_the_hold_down_is_not_failed_over(
     before = harness.state()
     harness.master.kill()
     seen = time.monotonic()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     await asyncio.to_thread(harness.master.start)
     wait_until(lambda: all(replicates_from(server, harness.master) for server in harness.replicas), 70)
-    node.coordinator.consider(await node.fresh_view())
+    node.coordinator.start_due_recoveries(await node.fresh_view())
     node.configure(FailureHoldDownMilliseconds=5000)
     await wait_until_async(lambda: time.monotonic() - seen > 5.5, 20)
     # The earlier outage does not shorten the hold-down of a second failure.
     harness.master.kill()
     again = time.monotonic()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     assert not node.coordinator.busy_clusters
     assert node.began is None
     node.configure(FailureHoldDownMilliseconds=600_000)
@@ -188,13 +188,13 @@ async def test_the_hold_down_restarts_if_the_failure_was_in_doubt_in_between(
     (finding,) = (entry for entry in dead.findings if entry.analyzed_instance_key == node.order.failed)
     doubted = replace(dead, findings=(replace(finding, analysis="UnreachableMaster", actionable=False),))
     node.configure(FailureHoldDownMilliseconds=600_000)  # it must not end before the doubt arises
-    node.coordinator.consider(dead)
+    node.coordinator.start_due_recoveries(dead)
     until = time.monotonic() + 1.0
     await wait_until_async(lambda: time.monotonic() > until)
     node.configure(FailureHoldDownMilliseconds=1500)
-    node.coordinator.consider(doubted)
+    node.coordinator.start_due_recoveries(doubted)
     again = time.monotonic()
-    node.coordinator.consider(dead)
+    node.coordinator.start_due_recoveries(dead)
     began = await wait_until_async(lambda: node.began, 20)
     assert began - again >= 1.5
     await node.wait_until_idle()
@@ -207,12 +207,12 @@ async def test_evidence_from_before_the_end_of_the_hold_down_is_not_acted_upon(
     node.events.poll_again = lambda key: None  # type: ignore[method-assign]
     harness.master.kill()
     old = await node.view()
-    node.coordinator.consider(old)
+    node.coordinator.start_due_recoveries(old)
     until = time.monotonic() + 0.5
     await wait_until_async(lambda: time.monotonic() > until)
-    node.coordinator.consider(old)
+    node.coordinator.start_due_recoveries(old)
     assert not node.coordinator.busy_clusters
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     assert node.coordinator.busy_clusters
     await node.wait_until_idle()
 
@@ -225,7 +225,7 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(
 ) -> None:
     """As in orchestrator, the block applies: the cluster was just recovered, and its new master fails."""
     harness.master.kill()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     await node.wait_until_idle()
     (promoted,) = harness.writable()
     (third,) = (server for server in harness.replicas if server is not promoted)
@@ -235,7 +235,7 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(
     node.order = replace(node.order, failed=promoted.key, seen=tuple(harness.seen.values()))
     promoted.kill()
     view = await node.view()
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     await node.wait_until_idle()
     assert harness.writable() == []
     (first,) = await node.recoveries()
@@ -246,7 +246,7 @@ async def test_a_block_is_listed_and_ends_when_it_is_acknowledged(
     await node.store.recoveries.acknowledge(RecoveryFilter(), owner="t", comment="t", at=utc_now())
     node.coordinator.acknowledged()
     assert await node.store.recoveries.blocked(utc_now()) == ()
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     assert node.coordinator.busy_clusters, "at once, whatever the pause after the blocked attempt"
     await node.wait_until_idle()
     assert harness.writable() == [third]
@@ -258,7 +258,7 @@ async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
     node.configure(RecoveryPeriodBlockSeconds=4, RecoveryRetryMaxSeconds=600)
     harness.master.kill()
     view = await node.view()
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     await node.wait_until_idle()
     (first,) = await node.recoveries()
     assert first.blocked_until == add_seconds(first.recovery_end_timestamp, 4), "counted from its end"
@@ -268,7 +268,7 @@ async def test_a_recovery_is_retried_when_its_block_ends_despite_the_backoff(
 
     async def tried_again() -> bool:
         nonlocal tries
-        node.coordinator.consider(view)
+        node.coordinator.start_due_recoveries(view)
         if node.coordinator.busy_clusters:
             tries += 1
             await node.wait_until_idle()
@@ -286,7 +286,7 @@ async def test_acknowledging_does_not_unlock_a_cluster_with_a_running_recovery(
     harness.master.kill()
     view = await node.view()
     reached, proceed = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     await asyncio.wait_for(reached.wait(), 20)
     everything = RecoveryFilter()
     assert await node.store.recoveries.acknowledge(everything, owner="t", comment="t", at=utc_now()) == 0
@@ -313,14 +313,14 @@ async def test_a_changed_promotion_filter_takes_effect_at_once(
     node.configure(PromotionIgnoreHostnameFilters=[f":{first.port}$", f":{second.port}$"])
     harness.master.kill()
     view = await node.view()
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     await node.wait_until_idle()
     (refused,) = await node.recoveries()
     assert "matches PromotionIgnoreHostnameFilters" in " ".join(refused.all_errors)
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     assert not node.coordinator.busy_clusters
     node.configure(PromotionIgnoreHostnameFilters=[f":{first.port}$"])
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     assert node.coordinator.busy_clusters
     await node.wait_until_idle()
     assert harness.writable() == [second]

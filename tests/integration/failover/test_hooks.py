@@ -148,7 +148,7 @@ async def test_failover_hooks_run_in_order_and_receive_their_placeholders(
     harness.master.kill()
     view = await h.node.view()
     named = tuple(replace(instance, instance_alias=f"db{instance.key.port}") for instance in view.instances)
-    h.node.coordinator.consider(replace(view, instances=named))
+    h.node.coordinator.start_due_recoveries(replace(view, instances=named))
     await wait_until_async(lambda: sum(line.startswith("post") for line in h.lines()) == 2, 30)
     (recovery,) = await h.node.recoveries()
     failed, promoted = harness.master.key, recovery.successor_key
@@ -192,13 +192,13 @@ async def test_detection_hooks_run_once_even_if_the_recovery_is_retried(
     )
     harness.master.kill()
     view = await h.node.view()
-    h.node.coordinator.consider(view)
+    h.node.coordinator.start_due_recoveries(view)
     await h.wait_for_line("pre")
     await wait_until_async(lambda: not h.node.coordinator.busy_clusters, 20)
     (h.folder / "go").touch()
     other = CoordinatorNode(harness, h.node.order, h.node.store)  # as after a restart
     other.coordinator._preconditions.recoveries_enabled = True
-    other.coordinator.consider(view)
+    other.coordinator.start_due_recoveries(view)
     await h.wait_for_line("post")
     assert sorted(h.lines()) == ["detection", "post", "pre", "pre"]
     await other.coordinator.stop()
@@ -237,7 +237,7 @@ async def test_a_failing_pre_failover_hook_aborts_the_recovery_without_changes(
     (h.folder / "go").touch()
     until = time.monotonic() + 1.1  # the pause after a first failure is a second
     await wait_until_async(lambda: time.monotonic() > until)
-    h.node.coordinator.consider(await h.node.view())
+    h.node.coordinator.start_due_recoveries(await h.node.view())
     await h.wait_for_line("post")
     assert h.lines() == ["pre", "fence", "post"]
     assert len(harness.writable()) == 1
@@ -317,7 +317,7 @@ async def test_a_recovery_can_be_cancelled_while_its_hook_runs(
     harness.master.kill()
     view = await h.node.view()
     before = harness.state()
-    coordinator.consider(view)
+    coordinator.start_due_recoveries(view)
     await h.wait_for_line("pre")
     (recovery,) = await h.node.recoveries()
     assert not await coordinator.cancel("1:another", "ann")
@@ -327,7 +327,7 @@ async def test_a_recovery_can_be_cancelled_while_its_hook_runs(
     (recovery,) = await h.node.recoveries()
     assert not recovery.is_running
     assert "cancelled by ann" in recovery.all_errors[0]
-    ((_, why),) = coordinator.consider(view)
+    ((_, why),) = coordinator.start_due_recoveries(view)
     assert f"are disabled by ann (the recovery of {harness.master.key} was cancelled) until" in why
     assert not coordinator.busy_clusters
     assert not await coordinator.cancel(recovery.uid, "ann")
@@ -345,7 +345,7 @@ async def test_disabling_recoveries_during_a_long_hook_aborts_the_recovery(
     harness.master.kill()
     view = await h.node.view()
     before = harness.state()
-    h.node.coordinator.consider(view)
+    h.node.coordinator.start_due_recoveries(view)
     await h.wait_for_line("pre")
     await h.node.store.registrations.disable_recoveries()
     await h.node.coordinator.synchronise()
@@ -448,7 +448,7 @@ async def test_unsuccessful_failover_hooks_run_after_a_refusal_but_not_after_a_b
     before = h.lines()
     other = CoordinatorNode(harness, h.node.order, h.node.store)
     other.coordinator._preconditions.recoveries_enabled = True
-    other.coordinator.consider(view)
+    other.coordinator.start_due_recoveries(view)
     await wait_until_async(lambda: any("blocked" in line for line in other.events.messages), 20)
     await wait_until_async(lambda: not other.coordinator.busy_clusters, 20)
     await other.coordinator.stop()

@@ -16,13 +16,18 @@ NO_BLOCK = {"RecoveryPeriodBlockSeconds": 0, "RecoveryPeriodBlockMinutes": 0}
 async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_path):
     harness = make_cluster()
     async with live_node(harness.topology, tmp_path, **NO_BLOCK) as node:
-        views, polls, consider, observe = [], [], node.coordinator.consider, node.inventory.observe
+        views, polls, start_due, observe = (
+            [],
+            [],
+            node.coordinator.start_due_recoveries,
+            node.inventory.observe,
+        )
 
         def keep_polls(observations, **times):
             polls.extend((seen, time.monotonic()) for seen in observations if not node.promoted_to)
             return observe(observations, **times)
 
-        node.coordinator.consider = lambda view: views.append(view) or consider(view)
+        node.coordinator.start_due_recoveries = lambda view: views.append(view) or start_due(view)
         node.inventory.observe = keep_polls
         harness.master.kill()
         await node.until(lambda: node.messages_containing("promoted") and not node.coordinator.busy_clusters)
@@ -32,7 +37,7 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
         seen, arrived_at = next(poll for poll in reversed(polls) if poll[0].key == successor)
         node._report(replace(seen, age_seconds=seen.age_seconds + time.monotonic() - arrived_at))
         assert not node.seen(successor).is_replica
-        consider(view)
+        start_due(view)
         assert not node.coordinator.busy_clusters
         with pytest.raises(TryAgainError):
             await node.coordinator.recover_now(view, finding)

@@ -73,7 +73,7 @@ async def test_a_request_that_joins_a_recovery_fails_if_another_candidate_is_pro
     harness.master.kill()
     view = await node.view()
     reached, proceed = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     await asyncio.wait_for(reached.wait(), 20)
     finding = next(entry for entry in view.findings if entry.analyzed_instance_key == node.order.failed)
     asked = [
@@ -106,7 +106,7 @@ async def test_force_does_not_queue_behind_a_recovery_that_waits_for_an_applier(
         harness.master.kill()
         view = await node.view()
         reached, proceed = node.hold_before(StepKind.DRAIN, JournalPhase.INTENT)
-        node.coordinator.consider(view)
+        node.coordinator.start_due_recoveries(view)
         await asyncio.wait_for(reached.wait(), 20)
         proceed.set()
         assert await asyncio.wait_for(force(node, view), 9) == other.key
@@ -234,7 +234,7 @@ async def test_a_never_seen_master_is_recovered_after_a_wait_to_discover_its_rep
     view = await view_without_master_history(node)
 
     async def is_identified() -> bool:
-        node.coordinator.consider(view)
+        node.coordinator.start_due_recoveries(view)
         return any(line.startswith("identified: ") for line in node.events.messages)
 
     await wait_until_async(is_identified, 20)
@@ -245,7 +245,7 @@ async def test_a_never_seen_master_is_recovered_after_a_wait_to_discover_its_rep
     (record,) = await node.store.clusters.load()
     assert record.master_key == node.order.failed
     known = replace(view, cluster=replace(view.cluster, id=record.id))
-    node.coordinator.consider(known)
+    node.coordinator.start_due_recoveries(known)
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     (promoted,) = harness.writable()
     assert promoted in harness.replicas
@@ -259,7 +259,9 @@ async def test_a_master_that_may_already_have_been_replaced_is_recovered_only_on
     harness.master.kill()
     elsewhere = InstanceKey("elsewhere", 3306)
     view = await view_without_master_history(node, lambda view: replace(view, relatives=(elsewhere,)))
-    ((key, why),) = (entry for entry in node.coordinator.consider(view) if entry[0] == node.order.failed)
+    ((key, why),) = (
+        entry for entry in node.coordinator.start_due_recoveries(view) if entry[0] == node.order.failed
+    )
     assert f"{elsewhere} has its transactions but does not" in why
     assert f"`orchestray -c recover -i {key}`" in why
     assert await node.store.clusters.load() == ()

@@ -285,7 +285,7 @@ class SimulatedNode:
         self._start(self._recover(view, key, promotion_policy(self._settings), hold))
 
     def _consider_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
-        """Start a repair if one is due, as ``Repairs.consider`` does."""
+        """Start a repair if one is due, as ``Repairs.start_if_allowed`` does."""
         if any(other.actionable and replaces_master(view, other) for other in view.findings):
             return
         why = self._preconditions.why_not_repair(view, finding)

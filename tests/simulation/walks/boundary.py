@@ -107,7 +107,7 @@ def simulated_io(clock: Clock, steps: WalkSteps, copies: Copies) -> Iterator[Non
         (saved_transactions, "_dump", copies.read_transactions),
         (saved_transactions, "_dump_to_file", copies.save_transactions),
         (silent_masters, "_needs_proof", lambda *_: False),
-        (StaleDumpThreads, "consider", lambda *_: None),
+        (StaleDumpThreads, "start_killing", lambda *_: None),
     )
     with ExitStack() as patches:
         patches.enter_context(patch.dict(ALL_ACTIONS, steps.with_actions(copies.actions), clear=True))

@@ -22,7 +22,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.monitoring.store_sync import StoreSync
 from services.node.cluster_views import view_of
-from services.node.finding_reports import Findings
+from services.node.leader_handover import LeaderHandover
 from services.policies.polling import inventory_policy
 from services.recovery.reason_events import NotRecovered
 from services.store.store import Store
@@ -35,9 +35,9 @@ _POLL_SECONDS = 0.02
 
 
 class Monitor:
-    """The coordinator's `Observer`. Set ``consider`` and ``fence_deposed`` to the Leader's methods."""
+    """The coordinator's `Observer`. Set ``receive_findings`` and ``fence_deposed`` to the Leader's methods."""
 
-    consider: Callable[[ClusterView], NotRecovered]
+    receive_findings: Callable[[ClusterView], NotRecovered]
     fence_deposed: Callable[[Instance], Coroutine[Any, Any, None]]
 
     def __init__(
@@ -52,7 +52,7 @@ class Monitor:
     ) -> None:
         self.inventory = Inventory(inventory_policy(settings))
         self.store_sync = StoreSync(store, self.inventory, self.event)
-        self.findings = Findings(self._spawn, self.event, self._consider)
+        self.handover = LeaderHandover(self._spawn, self.event, self._send_to_leader)
         self._site, self._store, self._rng, self._now, self._log = site, store, rng, now, log
         self._templates = {
             host: with_fields(polls.template(site, host), site.constants(host)) for host in site
@@ -62,8 +62,8 @@ class Monitor:
     def _spawn(work: Awaitable[object]) -> None:
         asyncio.ensure_future(work)  # noqa: RUF006  (the node keeps all its tasks)
 
-    async def _consider(self, view: ClusterView) -> NotRecovered:
-        return self.consider(view)
+    async def _send_to_leader(self, view: ClusterView) -> NotRecovered:
+        return self.receive_findings(view)
 
     @property
     def topology(self) -> Topology:
@@ -88,8 +88,8 @@ class Monitor:
 
     async def synchronise(self) -> None:
         await self.store_sync.synchronise()
-        self.findings.forget_reported()
-        self.findings.report(self.inventory)
+        self.handover.forget_reported()
+        self.handover.report(self.inventory)
 
     async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> str:
         await self.fresh_view_of(old, (new,))
@@ -126,7 +126,7 @@ class Monitor:
                         self._spawn(self.fence_deposed(server))
                 again |= changes.recheck | changes.poll_now
             due = sorted(again)
-        self.findings.report(self.inventory)
+        self.handover.report(self.inventory)
 
     def _observe(self, host: Host) -> Observation:
         site = self._site
@@ -148,10 +148,10 @@ class Monitor:
         return view_of(self.inventory, key, others)
 
     def poll_again(self, key: InstanceKey) -> None:
-        async def poll_and_consider() -> None:
-            self.consider(await self.fresh_view_of(key))
+        async def poll_and_hand_over() -> None:
+            self.receive_findings(await self.fresh_view_of(key))
 
-        self._spawn(poll_and_consider())
+        self._spawn(poll_and_hand_over())
 
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         async def synchronise_and_poll() -> None:
@@ -165,7 +165,7 @@ class Monitor:
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         self.store_sync.clusters.promoted(cluster_id, failed, successor)
         self.inventory.master_replaced(failed, successor, self._now())
-        self.findings.forget_clusters(str(failed), str(successor))
+        self.handover.forget_clusters(str(failed), str(successor))
 
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
         self.inventory.set_write_state(key, self._now(), is_writable=is_writable)

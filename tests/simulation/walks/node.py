@@ -113,7 +113,10 @@ class WalkNode:
         )
         self.operations = OperationService(coordinator)
         healing = SelfHealing(coordinator, lambda: self.settings, self.operations, self.spawn)
-        monitor.consider = lambda view: (*coordinator.consider(view), *healing.consider(view, lease))
+        monitor.receive_findings = lambda view: (
+            *coordinator.start_due_recoveries(view),
+            *healing.start_due_healing(view, lease),
+        )
         monitor.fence_deposed = lambda server: healing.returning.answered(server, lease)
         await monitor.load()
         coordinator.elected()
@@ -160,7 +163,7 @@ class WalkNode:
         """Return what an operator reads: the reasons of all findings, and the errors of the last recovery."""
         if not self.is_up:
             return []
-        views, reasons = self.monitor.views(), self.monitor.findings.not_acted_upon
+        views, reasons = self.monitor.views(), self.monitor.handover.not_acted_upon
         found = [
             f"{finding.analysis} {finding.analyzed_instance_key}: {reason}"
             for view in views

@@ -136,8 +136,8 @@ class LiveNode:
 
     def analyze_now(self) -> None:
         for view in self.views():
-            self.coordinator.consider(view)
-            self.healing.consider(view, self.lease)
+            self.coordinator.start_due_recoveries(view)
+            self.healing.start_due_healing(view, self.lease)
 
     def views(self) -> list[ClusterView]:
         now = time.monotonic()

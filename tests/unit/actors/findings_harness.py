@@ -10,7 +10,7 @@ from services.model.instance import CheckOutcome, Instance, Observation, ThreadS
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
-from services.node.finding_reports import Findings
+from services.node.leader_handover import LeaderHandover
 
 MASTER, REPLICA = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 UTC = "2026-12-17T20:46:24Z"
@@ -20,18 +20,18 @@ class FindingsHarness:
     def __init__(self, answer: tuple[Any, ...] = ()) -> None:
         self.events: list[str] = []
         self.calls: list[Coroutine[Any, Any, None]] = []
-        self.findings = Findings(
+        self.handover = LeaderHandover(
             self.calls.append,
             lambda _kind, message, _key, _cluster: self.events.append(message),
-            lambda view: self.consider(view),  # noqa: PLW0108
+            lambda view: self.receive_findings(view),  # noqa: PLW0108
         )
         self.answer = answer
 
-    async def consider(self, _view: object) -> tuple[Any, ...]:
+    async def receive_findings(self, _view: object) -> tuple[Any, ...]:
         return self.answer
 
     async def run_report(self, inventory: Inventory) -> None:
-        self.findings.report(inventory)
+        self.handover.report(inventory)
         while self.calls:
             await self.calls.pop()
 

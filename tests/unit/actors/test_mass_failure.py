@@ -95,11 +95,11 @@ def test_a_cluster_is_analysed_only_after_its_record_was_updated():
 async def test_outdated_findings_never_reach_the_leader():
     harness, inventory, views = FindingsHarness(), fleet(), []
 
-    async def consider(view):
+    async def receive_findings(view):
         views.append(view)
         return ()
 
-    harness.consider = consider
+    harness.receive_findings = receive_findings
     for number in CLUSTERS:
         master_dies(inventory, number)
     inventory.findings(time.monotonic())
@@ -108,7 +108,7 @@ async def test_outdated_findings_never_reach_the_leader():
 
     observe(inventory, *map(master, CLUSTERS), *map(replica, CLUSTERS))
     views.clear()
-    harness.findings.forget_reported()
+    harness.handover.forget_reported()
     await harness.run_report(inventory)
     assert inventory.has_backlog
     assert not [finding for view in views for finding in view.findings if finding.actionable]
@@ -118,14 +118,14 @@ async def test_in_a_mass_failure_a_finding_is_resent_within_two_seconds_and_then
     harness, inventory, clock, times = FindingsHarness(), fleet(), [time.monotonic()], []
     monkeypatch.setattr(finding_reports, "time", SimpleNamespace(monotonic=lambda: clock[0]))
 
-    async def consider(view):
+    async def receive_findings(view):
         if view.cluster.master_key == master(50).key:
             times.append(second)
         return ()
 
-    harness.consider = consider
+    harness.receive_findings = receive_findings
     observe(inventory, *(dead(server(number)) for number in CLUSTERS for server in (master, replica)))
-    for second in range(15):  # noqa: B007 - `consider` reads it
+    for second in range(15):  # noqa: B007 - `receive_findings` reads it
         for _ in range(25):
             await harness.run_report(inventory)
         clock[0] += 1

@@ -50,7 +50,7 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
     view = view_of()
     with coordinator.runner.locks.hold("c1", TAKEOVER) as operation:
         assert not operation.stop_reason()
-        ((key, why),) = coordinator.consider(view)
+        ((key, why),) = coordinator.start_due_recoveries(view)
         assert (key, why) == (MASTER, str(operation))
         assert why.startswith(f"held by {TAKEOVER} since ")
         expected = f": DeadMaster of {MASTER} is not recovered: {why}"
@@ -66,7 +66,7 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
             await coordinator.recover_now(view, view.findings[0])
         assert observer.polled == []
     assert observer.polled == [MASTER], "the recovery is considered again at once"
-    assert coordinator.consider(view) == ()
+    assert coordinator.start_due_recoveries(view) == ()
     assert coordinator.busy_clusters == {"c1"}
     with (
         pytest.raises(ClusterLockedError, match="a recovery of the cluster is running"),

@@ -86,11 +86,11 @@ def fail_once(monkeypatch: pytest.MonkeyPatch, target: Any, name: str, *, at_cal
 
 
 async def test_a_recovery_that_finds_no_candidate_is_rolled_back(harness: CoordinatorHarness) -> None:
-    assert harness.coordinator.consider(view_of()) == ()
+    assert harness.coordinator.start_due_recoveries(view_of()) == ()
     await harness.wait_until_idle()
     assert harness.transitions == [CONFIRMING, PREPARING, CHANGING, WATCHED]
     assert await harness.results() == [False]
-    ((_, why),) = harness.coordinator.consider(view_of())
+    ((_, why),) = harness.coordinator.start_due_recoveries(view_of())
     assert "the last attempt failed" in why
     assert "nothing has changed since" not in why, "polls reach the replica, so a retry may succeed"
 

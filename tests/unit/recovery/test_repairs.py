@@ -79,7 +79,7 @@ async def test_a_locked_semi_sync_master_is_not_recovered_if_the_setting_is_off(
     coordinator, _ = await coordinator_on(store, tmp_path)
     view = view_of(master(**_WAITING), replica("a", receiver_state=ThreadState.RUNNING, semi_sync_priority=1))
     assert code_of(view, "m") == (AnalysisCode.LOCKED_SEMI_SYNC_MASTER, RecoveryKind.LOCKED_SEMI_SYNC)
-    assert "RecoverLockedSemiSyncMaster is false" in dict(coordinator.consider(view))[key("m")]
+    assert "RecoverLockedSemiSyncMaster is false" in dict(coordinator.start_due_recoveries(view))[key("m")]
     assert await store.recoveries.page(RecoveryFilter(), now=utc_now()) == ()
     await coordinator.stop()
 
@@ -97,7 +97,7 @@ async def test_intermediate_master_recovery_has_its_own_cluster_filter(store: St
         AnalysisCode.DEAD_INTERMEDIATE_MASTER,
         RecoveryKind.DEAD_INTERMEDIATE_MASTER,
     )
-    why = dict(coordinator.consider(view))[key("x")]
+    why = dict(coordinator.start_due_recoveries(view))[key("x")]
     assert why.startswith("RecoverIntermediateMasterClusterFilters does not match cluster m:3306")
     await coordinator.stop()
 
@@ -109,7 +109,7 @@ async def test_the_master_is_recovered_before_an_intermediate_master(store: Stor
     view = view_of(master(**DEAD), *family)
     assert code_of(view, "m")[0] is AnalysisCode.DEAD_MASTER_AND_SOME_REPLICAS
     with coordinator.runner.locks.hold("c1", "the recovery of x:3306") as repair:
-        reasons = dict(coordinator.consider(view))
+        reasons = dict(coordinator.start_due_recoveries(view))
         assert reasons[key("x")] == "the cluster's master must be recovered first"
         assert repair.stop_reason() == "a recovery of the cluster is pending"
     await coordinator.stop()
@@ -132,7 +132,7 @@ async def test_a_requested_recovery_is_refused_while_the_cluster_is_locked(
 async def test_two_dead_intermediate_masters_are_repaired_one_at_a_time(store: Store, tmp_path: Path) -> None:
     coordinator, _ = await coordinator_on(store, tmp_path, RecoverIntermediateMasterClusterFilters=["*"])
     view = view_of(master(), replica("x", **DEAD), orphan("a", "x"), replica("d", **DEAD), orphan("b", "d"))
-    ((waiting, why),) = coordinator.consider(view)
+    ((waiting, why),) = coordinator.start_due_recoveries(view)
     assert waiting == key("x") and why.startswith("held by the recovery of d:3306")
     assert coordinator.runner.states.of("c1") is State.REPAIRING
     await coordinator.stop()

@@ -12,8 +12,8 @@ async def test_the_leaders_reason_for_not_recovering_is_shown_while_it_applies()
     inventory = inventory_with(dead, replica(receiver_state=ThreadState.OTHER, last_io_errno=2003))
     await harness.run_report(inventory)
 
-    assert harness.findings.not_acted_upon == {MASTER: "no filter matches: add one"}
+    assert harness.handover.not_acted_upon == {MASTER: "no filter matches: add one"}
     harness.answer = ()
-    harness.findings.forget_reported()
+    harness.handover.forget_reported()
     await harness.run_report(inventory)
-    assert harness.findings.not_acted_upon == {}
+    assert harness.handover.not_acted_upon == {}

@@ -1,4 +1,4 @@
-"""Reports problems to the Leader for recovery."""
+"""Hands the findings of the Topology actor over to the Leader, which starts recoveries and healing."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from services.planning.semi_sync.commit_holders import absent_but_connected_repl
 from services.planning.semi_sync.policy_changes import due_plans
 from services.recovery.reason_events import NotRecovered
 
-__all__ = ["Findings"]
+__all__ = ["LeaderHandover"]
 
 _REMIND_SECONDS = 0.9  # interval for repeating unresolved problems to the Leader
 _REMIND_IDLE_SECONDS = 10.0  # the interval once a failure is this old and the Leader can do nothing more
@@ -39,23 +39,23 @@ _UNCOVERED_SECONDS = 10.0
 _Urgent = tuple[tuple[InstanceKey, str], ...]
 
 
-class Findings:
-    """Reports findings and tracks those already reported per cluster.
+class LeaderHandover:
+    """Decides which clusters the Leader must see now, and tracks what it has already been sent.
 
-    ``spawn`` starts a background task, and ``consider`` sends a view to the Leader.
+    ``spawn`` starts a background task, and ``send_to_leader`` calls the Leader's ``receive_findings``.
     """
 
     def __init__(
         self,
         spawn: Callable[[Coroutine[Any, Any, None]], None],
         event: ReportEvent,
-        consider: Callable[[ClusterView], Awaitable[NotRecovered]],
+        send_to_leader: Callable[[ClusterView], Awaitable[NotRecovered]],
     ) -> None:
         self.not_acted_upon: Mapping[InstanceKey, str] = {}
         """The Leader's reasons for not recovering from a finding."""
         self.has_backlog = False
         """Whether the last call to `report` postponed any cluster."""
-        self._consider = consider
+        self._send_to_leader = send_to_leader
         self._spawn = spawn
         self._event = event
         self._urgent: dict[str, tuple[float, _Urgent]] = {}  # by cluster: time and content of last report
@@ -165,7 +165,7 @@ class Findings:
         self._urgent[cluster.name], self._remind_at[cluster.name] = (now, urgent), now + pause
         if not urgent:
             self._forget_urgent(cluster.name)
-        self._spawn(self._send_to_leader(build_view(inventory, topology, cluster, problems, now)))
+        self._spawn(self._hand_over(build_view(inventory, topology, cluster, problems, now)))
         return True
 
     def _report_excluded_clusters(self, topology: Topology, policy: AnalysisPolicy, now: float) -> None:
@@ -178,9 +178,9 @@ class Findings:
             if message:
                 self._event("analysis", message, NO_KEY, "")
 
-    async def _send_to_leader(self, view: ClusterView) -> None:
+    async def _hand_over(self, view: ClusterView) -> None:
         with contextlib.suppress(NodeError):
-            reasons = await self._consider(view)
+            reasons = await self._send_to_leader(view)
             others = dict(self.not_acted_upon)
             for server in view.instances:
                 others.pop(server.key, None)
