@@ -14,11 +14,11 @@ from actors.packed import packed
 from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
-    from actors.gateway.actor import Gateway
+    from actors.gateway.gateway_actor import Gateway
     from actors.gateway.push import Push
-    from actors.leader.actor import LeaderActor
+    from actors.leader.leader_actor import LeaderActor
     from actors.probe import Probe
-    from actors.topology.actor import TopologyActor
+    from actors.topology.topology_actor import TopologyActor
     from services.changes.cluster_view import ClusterView
 
 __all__ = ["GatewayClient", "LeaderClient", "ProbeClient", "TopologyClient"]

@@ -120,9 +120,9 @@ async def _retry(call: Callable[[], Awaitable[T]], deadline: LoadAwareDeadline) 
 async def _create(names: set[str], spec: NodeSpec) -> None:
     # Imported lazily. After a head restart, Ray starts the actors itself, and this process only waits for
     # them, so it should not compete with them for CPU time.
-    from actors.gateway.actor import Gateway
-    from actors.leader.actor import LeaderActor
-    from actors.topology.actor import TopologyActor
+    from actors.gateway.gateway_actor import Gateway
+    from actors.leader.leader_actor import LeaderActor
+    from actors.topology.topology_actor import TopologyActor
 
     if TOPOLOGY in names:
         await create(TopologyActor, head_options(TOPOLOGY), spec)

@@ -28,9 +28,9 @@ __all__ = ["serve"]
 
 _PRELOADED = (
     "ray._private.workers.default_worker",
-    "actors.gateway.actor",
-    "actors.leader.actor",
-    "actors.topology.actor",
+    "actors.gateway.gateway_actor",
+    "actors.leader.leader_actor",
+    "actors.topology.topology_actor",
     "api.cli.cluster",
 )
 _ROUTES = sorted(

@@ -18,7 +18,7 @@ import structlog
 from actors.actor_names import GATEWAY, gateway_name, gateway_options
 from actors.clients import GatewayClient
 from actors.events import EVENTS_KEPT, EventRecord
-from actors.gateway.actor import Gateway
+from actors.gateway.gateway_actor import Gateway
 from actors.gateway.push import Push
 from actors.handles import create, kill_actor
 from actors.ray_nodes import RayNode

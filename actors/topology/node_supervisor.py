@@ -53,7 +53,7 @@ class NodeSupervisor:
         self._is_adopted = False
 
     async def _watch_leader(self) -> None:
-        from actors.leader.actor import LeaderActor
+        from actors.leader.leader_actor import LeaderActor
 
         while self._is_adopted and (left := self.leader_signs.left_seconds) > 0:  # noqa: ASYNC110
             await asyncio.sleep(min(left, _RELOAD_SECONDS))

@@ -61,7 +61,7 @@ class Workers:
     async def _watch(self, worker: _Worker) -> None:
         while not worker.is_admitted:
             with contextlib.suppress(NodeError):
-                worker.import_error = await import_error_on(worker.node.id, "actors.gateway.actor")
+                worker.import_error = await import_error_on(worker.node.id, "actors.gateway.gateway_actor")
                 worker.is_admitted, worker.replied_at = not worker.import_error, time.monotonic()
             await asyncio.sleep(_RECHECK_SECONDS if worker.import_error else _RETRY_SECONDS)
         gateway = GatewayClient(gateway_name(worker.node.address))

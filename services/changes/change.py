@@ -18,8 +18,8 @@ from services.changes.journal.store_journal import StoreJournal
 from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.config import EffectiveSettings
+from services.integrations.publish.hook_commands import HookKind
 from services.integrations.publish.hook_context import HookContext
-from services.integrations.publish.hooks import HookKind
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AnalysisEntry, JournalEntry, Recovery
 from services.store.recoveries import RecoveryOutcome

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from services.changes.clients import WITHOUT_PROXY, Clients
+from services.changes.client_traffic import WITHOUT_PROXY, Clients
 from services.changes.commit_locks import CommitLock, CommitLocks
 from services.changes.journal.recovery_record import RecoveryRecord
 from services.changes.journal.saved_state import BEFORE_KIND, state_to_json

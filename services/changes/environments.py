@@ -8,7 +8,7 @@ from functools import partial
 from typing import NoReturn, cast
 
 from services.changes.change import ChangeObserver
-from services.changes.clients import Clients
+from services.changes.client_traffic import Clients
 from services.changes.commit_locks import CommitLocks
 from services.changes.environment import ClusterStore, Environment, Journal
 from services.changes.sessions import Sessions

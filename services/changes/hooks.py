@@ -27,8 +27,8 @@ from services.changes.journal.store_journal import StoreJournal
 from services.changes.results import ChangeResult
 from services.host.tasks import TaskSet
 from services.host.times import add_seconds, utc_now
+from services.integrations.publish.hook_commands import HookKind, HookPolicy, HookRunner, Report
 from services.integrations.publish.hook_context import HookContext
-from services.integrations.publish.hooks import HookKind, HookPolicy, HookRunner, Report
 from services.integrations.publish.processes import StopReason
 from services.model.cluster import Cluster
 from services.model.keys import NO_KEY, InstanceKey

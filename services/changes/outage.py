@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from services.changes.journal.explanation import RecordedDecision, StoredExplanation
-from services.changes.journal.facts import Fact
+from services.changes.journal.note_facts import Fact
 from services.host.times import seconds_between
 from services.model.records.notes import NoteCode
 from services.model.records.recoveries import RecoveryStep

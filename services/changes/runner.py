@@ -24,7 +24,7 @@ from typing import Any
 
 from services.analysis.outdated_polls import evidence_for
 from services.changes.change import Change, ChangeObserver, ChangeRun, Conclusion, Registration, Resume
-from services.changes.clients import Clients
+from services.changes.client_traffic import Clients
 from services.changes.cluster_locks import ClusterLock, ClusterLocks
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView

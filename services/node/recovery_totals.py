@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from services.changes.journal.explanation import StoredExplanation, read_explanation
-from services.changes.journal.facts import facts_from_journal
+from services.changes.journal.note_facts import facts_from_journal
 from services.changes.journal.recovery_record import StepRun
 from services.changes.outage import outage_seconds
 from services.host.times import seconds_between, utc_now

@@ -17,8 +17,8 @@ from services.changes.preflight import preflight, steps_that_may_hang
 from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.host.times import utc_now
+from services.integrations.publish.hook_commands import HookKind
 from services.integrations.publish.hook_context import HookContext
-from services.integrations.publish.hooks import HookKind
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery

@@ -7,7 +7,7 @@ from functools import partial
 
 from services.config import KEYS, EffectiveSettings, endpoint_matches
 from services.host import round_trips
-from services.integrations.publish.hooks import HookKind, HookPolicy
+from services.integrations.publish.hook_commands import HookKind, HookPolicy
 from services.planning.eligibility import PromotionPolicy
 from services.planning.timing import Timing
 from services.policies.analysis import durability_policy

@@ -13,7 +13,7 @@ from typing import Protocol
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.changes.change import ChangeObserver
-from services.changes.clients import WITHOUT_PROXY, Clients
+from services.changes.client_traffic import WITHOUT_PROXY, Clients
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
@@ -27,22 +27,22 @@ from services.model.records.registrations import RecoveriesDisabled
 from services.model.watched_backend import backend_warning
 from services.mysql.session import LeaderLease
 from services.recovery.cluster_ids import ClusterIds
-from services.recovery.detections import Detections
-from services.recovery.failover.change import FailoverContext, resume_failover
+from services.recovery.failover.failover_change import FailoverContext, resume_failover
 from services.recovery.failover.failovers import Failovers
 from services.recovery.failover.ready_sessions import PreparedSessions
+from services.recovery.failure_detections import Detections
 from services.recovery.preconditions import AWAITS_POLL, RECOVERED_CODES, Preconditions
 from services.recovery.reason_events import NotRecovered, ReasonEvents
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
-from services.recovery.repairs.change import resume_repair
 from services.recovery.repairs.kinds import REPAIR_TYPES, replaces_master
+from services.recovery.repairs.repair_change import resume_repair
 from services.recovery.repairs.repairs import Repairs
 from services.recovery.resumption import Resumption
 from services.recovery.scheduled_polls import ScheduledPolls
 from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silence import SilenceContext, SilenceObserver
 from services.recovery.silent_master.silent_masters import SilentMasters
-from services.recovery.silent_master.witnesses import Witnesses
+from services.recovery.silent_master.witness_checks import Witnesses
 from services.recovery.stale_dump_threads import StaleDumpThreads
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store

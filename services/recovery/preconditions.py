@@ -26,7 +26,7 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Refusal
 from services.policies.recovery import promotion_policy
 from services.recovery.exclusions import exclusions
-from services.recovery.failover.living_masters import why_not_replace
+from services.recovery.failover.unusable_masters import why_not_replace
 from services.store.registrations import RegistrationStore
 
 __all__ = ["AWAITS_POLL", "RECOVERED_CODES", "Preconditions", "repair_backoff_key"]

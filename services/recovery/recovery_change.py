@@ -19,14 +19,14 @@ from services.changes.hooks import build_hook_context
 from services.changes.results import ChangeResult
 from services.changes.runner import ActiveChange, ChangeRunner
 from services.changes.step_errors import ExecutionError
+from services.integrations.publish.hook_commands import HookKind
 from services.integrations.publish.hook_context import HookContext
-from services.integrations.publish.hooks import HookKind
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import Recovery
 from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.session import LeaderLease
-from services.recovery.detections import Detections
+from services.recovery.failure_detections import Detections
 from services.recovery.preconditions import Preconditions
 from services.recovery.reason_events import ReasonEvents
 from services.recovery.start_queue import StartQueue, Urgency

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from services.changes.journal.explanation import RecordedDecision, StoredExplanation
-from services.changes.journal.facts import Fact, read_facts
+from services.changes.journal.note_facts import Fact, read_facts
 from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, decode_steps
 from services.changes.outage import LossEstimate, detection_seconds, lost_by, outage_seconds
 from services.host.times import add_seconds

@@ -18,7 +18,7 @@ def mariadbd(mysqld):
 _SLOW = (
     "api/test_app*.py", "api/test_client*.py", "api/test_forwarding.py", "api/test_openapi.py",
     "api/test_page*.py",
-    "api/test_prometheus.py", "actors/test_node_in_process.py", "integrations/publish/test_hooks.py",
+    "api/test_prometheus.py", "actors/test_node_in_process.py", "integrations/publish/test_hook_commands.py",
     "leadership/raft/test_*.py",
     "leadership/replicated_store/test_*.py", "planning/test_properties.py", "test_advised_commands.py",
 )  # fmt: skip

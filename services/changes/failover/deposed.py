@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from services.changes.steps.event_scheduler import set_scheduler
 from services.changes.steps.fencing import fence, is_fenced, read_only_warnings
 from services.changes.steps.relay_logs import executed_on
-from services.changes.steps.scheduled_events import set_scheduler
 from services.host.times import utc_now
 from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids

@@ -23,7 +23,7 @@ from services.changes.steps.external_sources import (
     why_not_resumable,
 )
 from services.changes.steps.pointing import wait_receiving
-from services.changes.steps.promotion import forget_source, set_semi_sync_replica
+from services.changes.steps.promotion_actions import forget_source, set_semi_sync_replica
 from services.changes.steps.relay_logs import (
     channel_of,
     executed_on,

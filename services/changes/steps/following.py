@@ -11,7 +11,7 @@ from services.changes.steps.channel_settings import at_position, change_source, 
 from services.changes.steps.gap_check import check_past_gap, without_source_history
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
-from services.changes.steps.promotion import forget_source, set_semi_sync_replica
+from services.changes.steps.promotion_actions import forget_source, set_semi_sync_replica
 from services.changes.steps.public_key import public_key_options, report_key_request
 from services.changes.steps.relay_logs import (
     channel_and_executed,

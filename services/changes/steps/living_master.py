@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.promotion import fence_and_read
+from services.changes.steps.promotion_actions import fence_and_read
 from services.model.holdings import empty_set_for, executed_by, replica_transactions
 from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix

@@ -24,7 +24,7 @@ from services.changes.steps.channel_settings import (
 )
 from services.changes.steps.moving_by_position import reconnect_source
 from services.changes.steps.pointing import point_and_start, wait_receiving
-from services.changes.steps.promotion import set_semi_sync_replica
+from services.changes.steps.promotion_actions import set_semi_sync_replica
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,

@@ -15,7 +15,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import wait_until_unblocked
 from services.changes.steps.gap_check import without_source_history
-from services.changes.steps.promotion import read_closed_warning
+from services.changes.steps.promotion_actions import read_closed_warning
 from services.changes.steps.relay_logs import channel_of, executed_on
 from services.host import round_trips
 from services.model.quoted_statements import without_passwords

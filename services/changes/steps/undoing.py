@@ -9,7 +9,7 @@ from services.changes.steps.appliers import stop_both_threads
 from services.changes.steps.blocked_replicas import has_waiting_stop
 from services.changes.steps.channel_settings import change_source
 from services.changes.steps.controls import restart_receiver, semi_sync_source_off, set_semi_sync_replica
-from services.changes.steps.promotion import apply_semi_sync_source
+from services.changes.steps.promotion_actions import apply_semi_sync_source
 from services.changes.steps.relay_logs import start_would_discard
 from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.instance import ThreadState

@@ -8,7 +8,7 @@ from itertools import count
 
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.followers import planned_semi_sync
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Step

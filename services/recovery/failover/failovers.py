@@ -15,7 +15,7 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Refusal
 from services.policies.recovery import promotion_policy
 from services.recovery.cluster_ids import ClusterIds, NoClusterIdError
-from services.recovery.failover.change import Failover, FailoverContext
+from services.recovery.failover.failover_change import Failover, FailoverContext
 from services.recovery.recovery_change import RecoveryRequest
 from services.recovery.resumption import Resumption
 

@@ -19,13 +19,13 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.mysql.session import LeaderLease
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
-from services.recovery.repairs.change import (
+from services.recovery.repairs.kinds import plan_repair
+from services.recovery.repairs.repair_change import (
     MASTER_FIRST,
     RepairChange,
     describe_lost_replicas,
     master_has_failed,
 )
-from services.recovery.repairs.kinds import plan_repair
 
 __all__ = ["Repairs"]
 

@@ -31,7 +31,7 @@ from services.model.records.recoveries import AuditEntry
 from services.planning.failover.witness import Witness, choose_witnesses
 from services.policies.polling import login
 from services.recovery.silent_master.signs_of_life import TrafficMonitor, is_responding
-from services.recovery.silent_master.witnesses import Witnesses
+from services.recovery.silent_master.witness_checks import Witnesses
 from services.store.errors import StoreError
 from services.store.store import Store
 

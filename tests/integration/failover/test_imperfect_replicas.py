@@ -11,7 +11,7 @@ import pymysql
 import pytest
 
 from services.changes.executor import Executor
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.steps.appliers import stop_both_threads
 from services.model.records.recoveries import JournalPhase
 from services.mysql.errors import ConnectError

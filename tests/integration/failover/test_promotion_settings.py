@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.results import ChangeResult
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase

@@ -16,7 +16,7 @@ import pymysql
 import pytest
 
 from services.analysis import facts
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.results import ChangeResult
 from services.model.commit_wait import WaitCause
 from services.model.records.recoveries import JournalPhase

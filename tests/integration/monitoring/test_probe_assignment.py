@@ -28,7 +28,7 @@ MakeNode = Callable[..., Node]
 _FORGET_MOST = """
 import asyncio, sys
 from dataclasses import replace
-import actors.topology.actor  # or Ray imports it within the time limit of the first call
+import actors.topology.topology_actor  # or Ray imports it within the time limit of the first call
 from actors.clients import ProbeClient, TopologyClient
 from actors.node import connect
 from actors.probe import Place

@@ -11,9 +11,8 @@ from unittest.mock import patch
 
 from services.analysis import evidence, report
 from services.changes import cluster_states
-from services.changes.failover import dead_master
-from services.planning.failover import candidates
-from services.planning.failover import dead_master as master_recovery
+from services.changes.failover import failover_run
+from services.planning.failover import candidates, failover_plan
 from services.planning.plan import Cause, FailoverPlan, RefusalCode
 from services.planning.semi_sync import commit_holders
 from services.planning.step_kinds import StepKind
@@ -27,12 +26,12 @@ _Patch = tuple[Any, str, Any]
 
 def _plans_without(kind: StepKind) -> _Patch:
     def plan(*args: Any, **kwargs: Any) -> Any:
-        result = master_recovery.plan_promotion(*args, **kwargs)
+        result = failover_plan.plan_promotion(*args, **kwargs)
         if isinstance(result, FailoverPlan):
             result = replace(result, steps=tuple(step for step in result.steps if step.kind is not kind))
         return result
 
-    return dead_master, "plan_promotion", plan
+    return failover_run, "plan_promotion", plan
 
 
 def _without(function: Callable[..., Any], unwanted: Callable[[Any], bool]) -> Callable[..., list[Any]]:
@@ -48,7 +47,7 @@ _bans, _exclusions = candidates.promotion_bans, preconditions.exclusions
 MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     "never promotes": (
         "although a safe promotion exists",
-        ((master_recovery, "_why_unsafe", lambda *_: Cause(RefusalCode.NOT_COMPARABLE, "always in doubt")),),
+        ((failover_plan, "_why_unsafe", lambda *_: Cause(RefusalCode.NOT_COMPARABLE, "always in doubt")),),
     ),
     "absent replicas are never released": (
         "although a safe promotion exists",
@@ -56,7 +55,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "a refusal names no command": (
         "no named command restores writes",
-        ((master_recovery, "refused_loss_advice", lambda *_: ""),),
+        ((failover_plan, "refused_loss_advice", lambda *_: ""),),
     ),
     "must_not is no ban": (
         "its rule is must_not",
@@ -76,7 +75,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "rule 3 is removed": (
         "acknowledges .*, and .* has replaced it|promoted without what was acknowledged",
-        ((master_recovery, "check_acknowledged_writes", lambda *_: None),),
+        ((failover_plan, "check_acknowledged_writes", lambda *_: None),),
     ),
     "what replicas forgot is not missed": (
         "promoted without what was acknowledged",
@@ -110,7 +109,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
     ),
     "an open candidate is taken for closed": (
         "is undone, and .* is open",
-        ((dead_master, "promoted_candidate", lambda *_: _no_candidate()),),
+        ((failover_run, "promoted_candidate", lambda *_: _no_candidate()),),
     ),
 }
 """Maps each mutant's name to a pattern for the expected violation, and to its patches."""

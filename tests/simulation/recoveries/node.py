@@ -17,7 +17,7 @@ from services.changes.cluster_locks import ClusterLocks
 from services.changes.cluster_states import ClusterStates, Hold, State
 from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.operation_run import OperationRun
 from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
@@ -40,8 +40,8 @@ from services.planning.plan import Plan
 from services.planning.semi_sync.commit_holders import after_promotion
 from services.policies.recovery import promotion_policy
 from services.recovery.preconditions import Preconditions, repair_backoff_key
-from services.recovery.repairs.change import run_rounds
 from services.recovery.repairs.kinds import REPAIRS, plan_repair, replaces_master
+from services.recovery.repairs.repair_change import run_rounds
 from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers

@@ -35,7 +35,7 @@ _POLL_SECONDS = 0.02
 
 
 class Monitor:
-    """The coordinator's `Observer`. Set ``receive_findings`` and ``fence_deposed`` to the Leader's methods."""
+    """The coordinator's `Observer`. The Leader sets ``receive_findings`` and ``fence_deposed``."""
 
     receive_findings: Callable[[ClusterView], NotRecovered]
     fence_deposed: Callable[[Instance], Coroutine[Any, Any, None]]

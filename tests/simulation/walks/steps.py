@@ -11,7 +11,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import MasterReachableError, StepFailedError
 from services.changes.steps.actions import Action
 from services.changes.steps.durability_checks import record_durability
-from services.changes.steps.promotion import depose
+from services.changes.steps.promotion_actions import depose
 from services.model.instance import CheckOutcome, ThreadState
 from services.mysql.errors import ConnectError
 from services.planning.plan import Step

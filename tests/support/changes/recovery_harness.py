@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from services.changes.environment import Environment
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
 from services.model.instance import CheckOutcome, Instance, Observation

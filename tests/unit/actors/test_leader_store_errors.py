@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from actors.leader.actor import translate_store_errors
+from actors.leader.leader_actor import translate_store_errors
 from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 from services.store.errors import StoreError, StoreFullError, StoreTimeoutError
 

@@ -7,7 +7,7 @@ from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
 from services.monitoring.poll_priorities import poll_priorities
-from services.node import finding_reports
+from services.node import leader_handover
 from tests.unit.actors.findings_harness import UTC, FindingsHarness, inventory_with
 
 CLUSTERS = range(100)
@@ -116,7 +116,7 @@ async def test_outdated_findings_never_reach_the_leader():
 
 async def test_in_a_mass_failure_a_finding_is_resent_within_two_seconds_and_then_rarely(monkeypatch):
     harness, inventory, clock, times = FindingsHarness(), fleet(), [time.monotonic()], []
-    monkeypatch.setattr(finding_reports, "time", SimpleNamespace(monotonic=lambda: clock[0]))
+    monkeypatch.setattr(leader_handover, "time", SimpleNamespace(monotonic=lambda: clock[0]))
 
     async def receive_findings(view):
         if view.cluster.master_key == master(50).key:

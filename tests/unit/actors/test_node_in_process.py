@@ -20,7 +20,7 @@ import api.app  # noqa: F401 - imported early, because the gateway importing it 
 from actors.actor_names import LEADER
 from actors.clients import GatewayClient, LeaderClient, TopologyClient
 from actors.handles import create
-from actors.leader.actor import LeaderActor
+from actors.leader.leader_actor import LeaderActor
 from actors.spec import Configuration, NodeSpec
 from services.host.ports import free_port
 from services.model.keys import InstanceKey

@@ -6,7 +6,7 @@ import sys
 _FAULTS = """
 import gc, os, resource, sys
 from actors.processes.own_pages import own_pages_of
-import services.planning.failover.dead_master
+import services.planning.failover.failover_plan
 
 def faults():
     return resource.getrusage(resource.RUSAGE_SELF).ru_minflt

@@ -19,7 +19,7 @@ from services.model.instance import Instance
 from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from tests.unit.api.memory_node import ALONE, R1, M, MemoryNode, fleet, settings

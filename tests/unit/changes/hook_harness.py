@@ -6,7 +6,7 @@ from pathlib import Path
 
 from services.changes.hooks import RecoveryHooks
 from services.host.times import add_seconds, utc_now
-from services.integrations.publish.hooks import HookKind, HookPolicy
+from services.integrations.publish.hook_commands import HookKind, HookPolicy
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, JournalEntry, JournalPhase, Recovery
 from services.store.recoveries import RecoveryOutcome

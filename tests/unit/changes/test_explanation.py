@@ -25,7 +25,7 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import RefusalCode
 from services.planning.step_kinds import StepKind

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from services.changes.journal.facts import read_facts
+from services.changes.journal.note_facts import read_facts
 from services.changes.journal.store_journal import StoreJournal
 from services.leadership.election.lease_election import LeaseElection
 from services.model.keys import InstanceKey

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from services.config.hook_commands import HOOK_KEYS, PLACEHOLDERS
-from services.integrations.publish.hooks import HookKind
+from services.integrations.publish.hook_commands import HookKind
 from tests.unit.config.helpers import loaded
 
 

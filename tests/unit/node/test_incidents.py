@@ -27,7 +27,7 @@ from services.model.records.recoveries import (
     Recovery,
 )
 from services.node.incidents import IncidentReporter
-from services.recovery.detections import Detections
+from services.recovery.failure_detections import Detections
 from services.store.recoveries import RecoveryFilter, RecoveryOutcome
 from services.store.store import Store
 from tests.support.waiting import wait_until_async

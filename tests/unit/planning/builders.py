@@ -17,7 +17,7 @@ from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.operations.move_checks import Servers
 from services.planning.plan import FailoverPlan, Refusal, Step

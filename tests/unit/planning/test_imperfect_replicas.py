@@ -6,7 +6,7 @@ import pytest
 
 from services.model.instance import ThreadState
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.replanning import can_skip_slow_replica

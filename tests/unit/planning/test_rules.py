@@ -9,7 +9,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.lossless import why_not_lossless
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_freeze, plan_promotion
+from services.planning.failover.failover_plan import plan_freeze, plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, SemiSync

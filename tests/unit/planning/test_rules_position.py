@@ -7,7 +7,7 @@ from typing import Any
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_drain
+from services.planning.failover.failover_plan import plan_drain
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind

@@ -9,7 +9,7 @@ import pytest
 
 from services.changes.hooks import RecoveryHooks
 from services.host.times import utc_now
-from services.integrations.publish.hooks import HookKind, HookPolicy
+from services.integrations.publish.hook_commands import HookKind, HookPolicy
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.unit.changes.hook_harness import HookHarness

@@ -18,7 +18,7 @@ from services.model.records.recoveries import (
     RecoveryStep,
 )
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_freeze, plan_promotion
+from services.planning.failover.failover_plan import plan_freeze, plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import Cause, FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.integrations.publish.hooks import HookKind, HookPolicy, command_timeout_seconds
+from services.integrations.publish.hook_commands import HookKind, HookPolicy, command_timeout_seconds
 
 PERCONA = (
     "echo 'PreFailoverProcesses:' && /opt/percona/orc-handler failover -source {failedHost} "

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from services.config import from_mapping
-from services.integrations.publish.hooks import HookKind, HookPolicy, HookRunner
+from services.integrations.publish.hook_commands import HookKind, HookPolicy, HookRunner
 from services.policies.recovery import hook_policy
 from tests.support.waiting import wait_until, wait_until_async
 from tests.unit.integrations.publish.samples import failure_context, promotion_context

@@ -14,7 +14,7 @@ from services.changes.change import ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView, FreshViews
 from services.changes.errors import ChangeRefusedError
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.results import ChangeResult
 from services.host.times import seconds_until, utc_now
 from services.model.instance import Instance
@@ -26,11 +26,11 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.session import LeaderLease
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.policies.recovery import promotion_policy
-from services.recovery.detections import build_analysis_entry
 from services.recovery.downtimes import register_downtimes
 from services.recovery.failover.inherited_channels import with_inherited_channels
 from services.recovery.failover.pre_failover import view_after_hooks
 from services.recovery.failover.ready_sessions import PreparedSessions
+from services.recovery.failure_detections import build_analysis_entry
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, build_outcome
 from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silent_masters import SilentMasters

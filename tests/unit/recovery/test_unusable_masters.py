@@ -10,7 +10,7 @@ from services.analysis import AnalysisPolicy, analyze
 from services.changes.cluster_view import ClusterView
 from services.model.instance import Instance, ThreadState
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
-from services.planning.failover.dead_master import plan_freeze, prepend_read_only_step
+from services.planning.failover.failover_plan import plan_freeze, prepend_read_only_step
 from services.planning.step_kinds import StepKind
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions

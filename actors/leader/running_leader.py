@@ -267,7 +267,7 @@ class RunningLeader:
                 await self.store.registrations.expire(utc_now())
 
     async def _watch_topology(self) -> None:
-        from actors.topology.actor import TopologyActor
+        from actors.topology.topology_actor import TopologyActor
 
         start = partial(create, TopologyActor, head_options(TOPOLOGY), self._spec)
         await self._topology_process.watch(self._links.topology, start, self.election_loop.report)

@@ -21,8 +21,8 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.failover.orphans import EarlierRounds
 from services.planning.plan import Plan
 from services.planning.step_kinds import StepKind
-from services.recovery.detections import build_analysis_entry
 from services.recovery.downtimes import begin_downtime
+from services.recovery.failure_detections import build_analysis_entry
 from services.recovery.preconditions import repair_backoff_key
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, build_outcome
 from services.recovery.repairs.kinds import REPAIR_TYPES, REPAIRS, Repair, plan_repair, replaces_master

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from actors.actor_names import LEADER_LOCK
 from actors.handles import best_effort
 from actors.leader.links import LeaderLinks
-from actors.leader.running import RunningLeader
+from actors.leader.running_leader import RunningLeader
 from actors.leadership import Clock
 from actors.logs import configure_logging
 from actors.spec import Configuration, NodeSpec

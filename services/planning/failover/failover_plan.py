@@ -20,7 +20,7 @@ from services.planning.failover.candidates import Candidate, assess
 from services.planning.failover.followers import is_lossless_failover
 from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred, with_recorded_semi_sync
 from services.planning.failover.loss import describe_known_loss
-from services.planning.failover.promotion import build_promotion_plan, unblock_appliers
+from services.planning.failover.promotion_steps import build_promotion_plan, unblock_appliers
 from services.planning.failover.refusals import (
     check_abandoned_backlog,
     check_acknowledged_writes,

@@ -20,7 +20,7 @@ from actors.probe import Assignment, Place, Sender
 from actors.spec import NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, retry_until_started
-from actors.topology.running import RunningTopology
+from actors.topology.running_topology import RunningTopology
 from services.changes.cluster_view import ClusterView
 from services.host.process_lock import ProcessLock
 from services.host.tls_files import read_copies

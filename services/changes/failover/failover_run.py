@@ -41,7 +41,7 @@ from services.model.keys import InstanceKey
 from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.eligibility import PromotionPolicy, restrict_to_co_master
-from services.planning.failover.dead_master import (
+from services.planning.failover.failover_plan import (
     plan_deferred_stops,
     plan_drain,
     plan_freeze,
