@@ -1,7 +1,7 @@
 """Connects the raft member to the rest of the node.
 
 Topology is refreshed after committed changes, and the raft leader collects the servers that other members
-have discovered (see ``services.monitoring.discovered_servers``).
+have discovered (see ``services.node.discovered_servers``).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from actors.leader.links import LeaderLinks
 from services.config import Settings
 from services.leadership.raft.node import RaftNode
 from services.model.keys import InstanceKey
-from services.monitoring.discovered_servers import DISCOVERED_QUERY, decode_discovered, encode_discovered
+from services.node.discovered_servers import DISCOVERED_QUERY, decode_discovered, encode_discovered
 from services.policies.polling import login
 from services.recovery.silent_master.own_view import handle_quorum_query
 

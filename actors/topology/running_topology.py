@@ -26,6 +26,7 @@ from actors.topology.standby_replicas import StandbyReplicas
 from services.changes.cluster_view import ClusterView
 from services.config import ConfigurationError, Settings, changed_keys
 from services.config.credentials import Credentials
+from services.healing.reinstalled_servers import untag_reinstalled
 from services.host.times import utc_now
 from services.leadership.replicated_store.store import Propose, make_replicated_store
 from services.model.instance import CheckOutcome
@@ -33,7 +34,6 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.monitoring.fast_polling import FastPollSelector
 from services.monitoring.inventory import Inventory
-from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.monitoring.store_sync import StoreSync
 from services.mysql.catalog import is_known_empty
 from services.node.finding_log import FindingLog

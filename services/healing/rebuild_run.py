@@ -42,7 +42,7 @@ from services.planning.rejoin.delete_gate import Verdict, approval
 from services.planning.rejoin.rebuild import REBUILD, rejoin_with_own_channel
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions
-from services.recovery.downtimes import begin_downtime, end_downtime
+from services.registrations.own_downtimes import begin_downtime, end_downtime
 
 __all__ = ["APPROVED_KIND", "REPEATABLE_KIND", "RebuildRun"]
 

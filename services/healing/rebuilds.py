@@ -53,7 +53,7 @@ from services.planning.rejoin.rewind import REWIND
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RejoinOptions
 from services.recovery.coordinator import Coordinator
-from services.recovery.downtimes import end_downtime
+from services.registrations.own_downtimes import end_downtime
 
 __all__ = ["Rebuilds"]
 

@@ -51,7 +51,7 @@ from services.planning.rejoin.rejoin import REJOIN, extra_transactions, stranded
 from services.planning.rejoin.rewind import REWIND
 from services.policies.analysis import replication_policy
 from services.policies.polling import login
-from services.recovery.downtimes import end_downtime
+from services.registrations.own_downtimes import end_downtime
 
 __all__ = ["REJOIN_REQUESTS", "ReturningServers"]
 

@@ -32,7 +32,7 @@ from services.planning.plan import Step
 from services.planning.rejoin.delete_gate import approval
 from services.planning.rejoin.rewind import REWIND, REWINDING
 from services.planning.step_kinds import StepKind
-from services.recovery.downtimes import begin_downtime, end_downtime
+from services.registrations.own_downtimes import begin_downtime, end_downtime
 
 __all__ = ["COPY_APPROVED_KIND", "RewindRun"]
 

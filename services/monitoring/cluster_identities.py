@@ -17,6 +17,13 @@ from operator import attrgetter
 
 import structlog
 
+from services.cluster_record.external_changes import (
+    find_adopting_master,
+    has_rejoined,
+    is_replaced_by,
+    may_yet_be_promoted,
+    successor_of,
+)
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
@@ -26,13 +33,6 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity, Topology, roots_without_identity
 from services.monitoring.cluster_aliases import ClusterAliases
 from services.monitoring.empty_clusters import EmptyClusters
-from services.monitoring.external_changes import (
-    find_adopting_master,
-    has_rejoined,
-    is_replaced_by,
-    may_yet_be_promoted,
-    successor_of,
-)
 from services.monitoring.inventory import Inventory
 from services.store.clusters import StoredCluster
 from services.store.errors import StoreError

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from services.analysis import ReplicationAnalysis
 from services.analysis.live_analysis import LiveAnalysis
+from services.cluster_record.earlier_failover import index_by_gtid_origin
 from services.cluster_record.leftover_channels import ignore_leftover_channel, is_still_master, without_source
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
@@ -22,7 +23,6 @@ from services.model.topology.tree import ClusterIdentity, Topology
 from services.monitoring.analysis_quota import AnalysisQuota
 from services.monitoring.cluster_record_tracker import ClusterRecordTracker
 from services.monitoring.death_evidence import FailureEvidence
-from services.monitoring.earlier_failover import index_by_gtid_origin
 from services.monitoring.listed_replicas import ListedReplicas
 from services.monitoring.named_instances import NamedInstances
 from services.monitoring.policy import InventoryPolicy

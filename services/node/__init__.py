@@ -1,1 +1,1 @@
-"""Node-wide services: the interface used by the API, health warnings, and startup checks."""
+"""Passes on what a node knows, to the Leader, the API, logs and proxies, and looks after the node itself."""

@@ -7,11 +7,11 @@ from dataclasses import replace
 
 from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
+from services.cluster_record.earlier_failover import possible_successors
 from services.cluster_record.updates import stray_members
 from services.model.keys import InstanceKey
 from services.model.request_errors import UnknownInstanceError
 from services.model.topology.tree import Cluster, Topology
-from services.monitoring.earlier_failover import possible_successors
 from services.monitoring.inventory import Inventory
 
 __all__ = ["build_view", "view_of"]

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Mapping
 from services.changes.journal.explanation import StoredExplanation, read_explanation
 from services.changes.journal.note_facts import facts_from_journal
 from services.changes.journal.recovery_record import StepRun
-from services.changes.outage import outage_seconds
 from services.host.times import seconds_between, utc_now
 from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
+from services.node.outage import outage_seconds
 from services.planning.operations.kinds import Hooks, kind_of
 from services.store.ended_recoveries import EndedRecovery, ended_recoveries
 from services.store.errors import StoreError

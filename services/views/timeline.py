@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from services.changes.journal.explanation import RecordedDecision, StoredExplanation
 from services.changes.journal.note_facts import Fact, read_facts
 from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, decode_steps
-from services.changes.outage import LossEstimate, detection_seconds, lost_by, outage_seconds
 from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.notes import NoteCode
@@ -21,6 +20,7 @@ from services.model.records.recoveries import (
     Recovery,
     RecoveryStep,
 )
+from services.node.outage import LossEstimate, detection_seconds, lost_by, outage_seconds
 from services.operations.progress import REQUEST_KIND
 from services.planning.operations.kinds import kind_of
 from services.planning.plan import Step

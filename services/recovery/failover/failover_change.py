@@ -26,7 +26,6 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.session import LeaderLease
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.policies.recovery import promotion_policy
-from services.recovery.downtimes import register_downtimes
 from services.recovery.failover.inherited_channels import with_inherited_channels
 from services.recovery.failover.pre_failover import view_after_hooks
 from services.recovery.failover.ready_sessions import PreparedSessions
@@ -35,6 +34,7 @@ from services.recovery.recovery_change import RecoveryChange, RecoveryContext, R
 from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silent_masters import SilentMasters
 from services.recovery.start_queue import Urgency, failover_urgency
+from services.registrations.own_downtimes import register_downtimes
 
 __all__ = ["Failover", "FailoverContext", "resume_failover"]
 

@@ -21,12 +21,12 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.failover.orphans import EarlierRounds
 from services.planning.plan import Plan
 from services.planning.step_kinds import StepKind
-from services.recovery.downtimes import begin_downtime
 from services.recovery.failure_detections import build_analysis_entry
 from services.recovery.preconditions import repair_backoff_key
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, build_outcome
 from services.recovery.repairs.kinds import REPAIR_TYPES, REPAIRS, Repair, plan_repair, replaces_master
 from services.recovery.start_queue import Urgency
+from services.registrations.own_downtimes import begin_downtime
 
 __all__ = [
     "MASTER_FIRST",

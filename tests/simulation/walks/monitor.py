@@ -12,6 +12,7 @@ from typing import Any
 
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
+from services.healing.reinstalled_servers import untag_reinstalled
 from services.host.times import utc_now
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.instance import CheckOutcome, Instance, Observation
@@ -19,7 +20,6 @@ from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
-from services.monitoring.reinstalled_servers import untag_reinstalled
 from services.monitoring.store_sync import StoreSync
 from services.node.cluster_views import view_of
 from services.node.leader_handover import LeaderHandover

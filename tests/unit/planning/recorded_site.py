@@ -4,12 +4,12 @@ from dataclasses import replace
 
 from services.analysis import AnalysisPolicy
 from services.analysis.restored_masters import check_write_gate
+from services.cluster_record.external_changes import successor_of
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import WriteReason
 from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.keys import NO_KEY
-from services.monitoring.external_changes import successor_of
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.planning.eligibility import PromotionPolicy

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from services.cluster_record.earlier_failover import index_by_gtid_origin, possible_successors
 from services.model.channel import Channel
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import TreePolicy, derive
-from services.monitoring.earlier_failover import index_by_gtid_origin, possible_successors
 
 M, X = "00000001-0000-0000-0000-000000000000", "00000009-0000-0000-0000-000000000000"
 MASTER = InstanceKey("m", 3306)

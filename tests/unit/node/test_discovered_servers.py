@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from services.model.keys import InstanceKey
-from services.monitoring.discovered_servers import decode_discovered, encode_discovered
+from services.node.discovered_servers import decode_discovered, encode_discovered
 
 
 def test_a_server_list_survives_a_round_trip() -> None:
