@@ -41,7 +41,7 @@ _BEFORE_FAILOVER = {"none": WriterRouting.FOLLOW, "weight_zero": WriterRouting.W
 
 
 class ProxySQL:
-    """Manages all proxies from the leader's event loop. Implements ``services.changes.client_traffic.Clients``."""
+    """Manages all proxies from the leader's event loop. Implements ``changes.client_traffic.Clients``."""
 
     def __init__(
         self,
