@@ -101,7 +101,7 @@ export function ClusterHead({ cluster, tab }) {
   </header>`;
 }
 
-/** What happened, newest first, by day. @param {{ entries: Happening[] }} props */
+/** What happened, newest first, by day. @param {{ entries: HistoryEntry[] }} props */
 export function Events({ entries }) {
   return html`<div class="events">${entries.map((one, i) => {
     const time = parse(one.At), before = entries[i - 1];

@@ -75,7 +75,7 @@ export function whyNot({ lost, session } = state) {
 }
 export const useWhyNot = () => useStore(whyNot);
 
-/** @param {InstanceKey} a @param {InstanceKey} b */
+/** @param {Key} a @param {Key} b */
 export const isSame = (a, b) => a.Port === b.Port && a.Hostname === b.Hostname;
 
 /** By alias, name or the address of a server of it. @param {string} hint */

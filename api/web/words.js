@@ -58,5 +58,5 @@ export const behind = (seconds) => (Number.isInteger(seconds) && seconds < 10 ? 
 /** @param {number} ms */
 export const millis = (ms) => (ms < 1000 ? `${Math.round(ms)} ms` : ms < 60000 ? `${(ms / 1000).toFixed(1)} s` : span(ms / 1000));
 
-/** @param {InstanceKey} key */
+/** @param {Key} key */
 export const keyText = (key) => `${key.Hostname}:${key.Port}`;

@@ -24,7 +24,7 @@ function Operation({ uid }) {
     const timer = setTimeout(() => setRound((n) => n + 1), POLL_MS);
     return () => clearTimeout(timer);
   }, [value, error]);
-  const operation = /** @type {OperationState | null} */ (value);
+  const operation = /** @type {Operation | null} */ (value);
   if (operation?.State !== 'running') return null;
   const { Name: name, InstanceKey: key, Steps: steps } = operation;
   const step = steps.find((one) => one.State === 'running'), done = steps.filter((one) => one.State === 'done').length;

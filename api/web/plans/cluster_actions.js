@@ -79,7 +79,7 @@ export function ofStanding() {
   }];
 }
 
-/** Promote a certain replica of a dead master, whatever is lost. @param {InstanceKey} master @param {InstanceKey} key @param {string} name @returns {PlanAction} */
+/** Promote a certain replica of a dead master, whatever is lost. @param {Key} master @param {Key} key @param {string} name @returns {PlanAction} */
 export const force = (master, key, name) => operation({ id: 'force', group: 'recovery', text: 'Force…', isDanger: true, title: `Force ${name} to be the master`, verb: 'Force it, losing writes', done: `${name} is now the master. Transactions may have been lost.` },
   `force-master-takeover/${at(master)}/${at(key)}?accept-loss=true`);
 

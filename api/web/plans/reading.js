@@ -4,10 +4,10 @@ import { useEffect, useState } from '../kit.js';
 import { get, isSame } from '../store.js';
 import { named, plain } from './words.js';
 
-/** As the tree calls it. @param {InstanceKey} key */
+/** As the tree calls it. @param {Key} key */
 const nameOf = (key) => get().tree?.servers.find((one) => isSame(one.InstanceKey, key))?.Name || named(key);
 
-/** @param {PlanReply['Steps']} steps @param {(key: InstanceKey) => string} [nameOfServer] @returns {ShownStep[]} */
+/** @param {Plan['Steps']} steps @param {(key: Key) => string} [nameOfServer] @returns {ShownStep[]} */
 export function stepsOf(steps, nameOfServer = nameOf) {
   /** @type {Map<string, ShownStep>} */
   const found = new Map();
@@ -34,7 +34,7 @@ const known = (action) => ({
 async function readPlan(action, values, signal) {
   if (!action.isPlanned) return { ...known(action), ...(await action.planOf?.()) };
   const [route = ''] = await action.routes(values);
-  /** @type {PlanReply} */
+  /** @type {Plan} */
   const found = (await change(withParameter(route, 'dry-run=true'), signal)).Details;
   return {
     id: found.Id, title: found.Title || action.title, verb: action.isDanger ? action.verb : found.Verb || action.verb, isDestructive: found.IsDestructive || Boolean(action.isDanger),

@@ -13,7 +13,7 @@ const rule = (server) => ({
   done: `The promotion rule of ${server.Name} is saved.`
 });
 
-/** Of one server or of all of a cluster. @param {string} name @param {() => InstanceKey[] | Promise<InstanceKey[]>} keys @param {InstanceKey | null} single @returns {PlanAction} */
+/** Of one server or of all of a cluster. @param {string} name @param {() => Key[] | Promise<Key[]>} keys @param {Key | null} single @returns {PlanAction} */
 export const beginDowntime = (name, keys, single) => ({
   id: 'downtime', group: single ? 'server' : 'cluster', text: 'Downtime…', why: '', title: `Downtime for ${name}`, verb: 'Begin',
   gist: 'Its problems stay visible, in grey. It is not recovered automatically.', values: { duration: '2h', reason: '', owner: owner() },
@@ -22,7 +22,7 @@ export const beginDowntime = (name, keys, single) => ({
   ...(single ? { command: ({ duration = '', reason = '' }) => `orchestray -c begin-downtime -i ${named(single)} -u ${duration} -r ${quoted(reason || 'reason')}` } : {})
 });
 
-/** @param {string} name @param {() => InstanceKey[] | Promise<InstanceKey[]>} keys @param {InstanceKey | null} single @returns {PlanAction} */
+/** @param {string} name @param {() => Key[] | Promise<Key[]>} keys @param {Key | null} single @returns {PlanAction} */
 export const endDowntime = (name, keys, single) => ({
   id: 'end-downtime', group: single ? 'server' : 'cluster', text: 'End downtime…', why: '', title: `End the downtime of ${name}`, verb: 'End it', gist: 'It is recovered automatically again, and its problems are shown.',
   routes: async () => (await keys()).map((key) => `end-downtime/${at(key)}`), done: `The downtime of ${name} has ended.`, ...(single ? { command: () => `orchestray -c end-downtime -i ${named(single)}` } : {})
@@ -40,7 +40,7 @@ const maintenance = ({ InstanceKey: key, Name: name, Maintenance: lasting }) => 
 function labels({ InstanceKey: key, Name: name, Tags: tags, Pools: pools }) {
   /** The whole pool is written anew: its other members are read first. @param {string} pool @param {boolean} isIn */
   const pooled = async (pool, isIn) => {
-    /** @type {InstanceKey[]} */
+    /** @type {Key[]} */
     const members = (await read('v2/pools'))[pool] || [];
     const others = members.filter((one) => one.Hostname !== key.Hostname || one.Port !== key.Port);
     return [`submit-pool-instances/${encodeURIComponent(pool)}${query({ instances: [...others, ...(isIn ? [key] : [])].map((one) => `${one.Hostname}:${one.Port}`).join(',') })}`];

@@ -19,15 +19,15 @@ export class Failure extends Error {
 /** @param {number} ms */
 const pause = (ms) => new Promise((resolve) => { setTimeout(resolve, ms); });
 
-/** The newest operation that began since then on the same server. @param {string} route @param {number} since @returns {Promise<OperationState | undefined>} */
+/** The newest operation that began since then on the same server. @param {string} route @param {number} since @returns {Promise<Operation | undefined>} */
 async function find(route, since) {
   const [name, first = '', port] = route.split(/[/?]/), host = decodeURIComponent(first);
-  /** @type {OperationState[]} */
+  /** @type {Operation[]} */
   const found = await read('operations');
   return found.find((one) => one.Name === name && one.InstanceKey.Hostname === host && String(one.InstanceKey.Port) === port && parse(one.StartTimestamp) >= since);
 }
 
-/** @param {OperationState} operation @returns {Progress} */
+/** @param {Operation} operation @returns {Progress} */
 const progressOf = ({ UID: uid, Steps: steps }) => ({ uid, steps, done: 0, of: 1 });
 
 /**
@@ -38,7 +38,7 @@ const progressOf = ({ UID: uid, Steps: steps }) => ({ uid, steps, done: 0, of: 1
  */
 async function operate(route, id, report) {
   const since = Math.floor(now() / 1000) * 1000 - 2000;
-  /** @type {OperationState | undefined} */
+  /** @type {Operation | undefined} */
   let latest;
   let error = /** @type {Refusal | null} */ (null), isAnswered = false;
   const reply = change(withParameter(route, `plan=${encodeURIComponent(id)}`)).catch((failure) => { error = failure; }).finally(() => { isAnswered = true; });

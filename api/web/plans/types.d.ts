@@ -59,18 +59,5 @@ interface PlanAction {
   open?: () => void;
 }
 
-interface PlanReply {
-  Id: string; Title: string; Verb: string; IsDestructive: boolean; Cost: string; Undo: string; Command: string; Name: string;
-  InstanceKey: InstanceKey; SuccessorKey: InstanceKey; Checks: string[]; Notes: string[];
-  Steps: { Number: number; Stage: number; InstanceKey: InstanceKey; Description: string; Undo: string }[];
-}
-
-interface OperationState {
-  UID: string; Name: string; InstanceKey: InstanceKey; State: 'running' | 'done' | 'failed'; StartTimestamp: string; Errors: string[];
-  Steps: StepProgress[];
-}
-
-interface StepProgress { Number: number; State: 'waiting' | 'running' | 'done' | 'failed'; Message: string }
-
 /** How far something has come. Without an operation only the number of its requests is known. */
-interface Progress { uid: string; steps: StepProgress[]; done: number; of: number }
+interface Progress { uid: string; steps: OperationStep[]; done: number; of: number }

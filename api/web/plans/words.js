@@ -1,10 +1,10 @@
 /* Texts and addresses that several actions need. */
 import { get } from '../store.js';
 
-/** A server in a route: host/port. @param {InstanceKey} key */
+/** A server in a route: host/port. @param {Key} key */
 export const at = ({ Hostname, Port }) => `${encodeURIComponent(Hostname)}/${Port}`;
 
-/** On a terminal. @param {InstanceKey} key */
+/** On a terminal. @param {Key} key */
 export const named = ({ Hostname, Port }) => (Port === 3306 ? Hostname : `${Hostname}:${Port}`);
 
 /** A word of a shell's command line. @param {string} text */

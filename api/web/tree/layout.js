@@ -19,10 +19,10 @@ const STACK_MIN = 3;
 /** @typedef {{ x: number, y: number, width: number, height: number, text: string }} Box */
 /** @typedef {{ nodes: Node[], wires: Wire[], boxes: Box[], width: number, height: number }} Plan */
 
-/** @type {WeakMap<InstanceKey, string>} */
+/** @type {WeakMap<Key, string>} */
 const ids = new WeakMap();
 
-/** host:port; '' for none. It is wanted thousands of times for each change of a large cluster. @param {InstanceKey} key */
+/** host:port; '' for none. It is wanted thousands of times for each change of a large cluster. @param {Key} key */
 export function idOf(key) {
   const known = ids.get(key) ?? (key.Port ? `${key.Hostname}:${key.Port}` : '');
   ids.set(key, known);

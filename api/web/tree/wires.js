@@ -4,7 +4,7 @@ import { html, memo } from '../kit.js';
 /** @type {[string, string][]} */
 const LEGEND = [['semi', 'Semi-sync'], ['running', 'Replicates'], ['lagging', 'Lags'], ['delayed', 'Delayed'], ['stopped', 'Stopped'], ['connecting', 'Cannot connect']];
 
-/** @type {Partial<Record<LinkState, string>>} */
+/** @type {Partial<Record<Link, string>>} */
 const LOOKS = { 'semi-sync': 'semi', lags: 'lagging', delayed: 'delayed', stopped: 'stopped', 'cannot connect': 'connecting', held: 'held' };
 
 const MIDDLE = 23; // of a card's first rows

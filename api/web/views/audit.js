@@ -45,18 +45,18 @@ export function Audit({ query }) {
 /** In UTC, as everything here. @param {{ label: string, value: string, set: (value: string) => void }} props */
 const Moment = ({ label, value, set }) => html`<label><span>${label}</span><input type="datetime-local" value=${value.replace(/Z$/, '').slice(0, 16)} onChange=${(/** @type {any} */ event) => set(event.target.value && `${event.target.value}:00Z`)} /></label>`;
 
-/** @param {Happening} one */
+/** @param {HistoryEntry} one */
 const nameOf = (one) => `${one.Id}/${one.At}/${one.Sentence}`;
 
 /** @param {{ asked: string, fresh: number }} props */
 function Entries({ asked, fresh }) {
   const { value, error, again } = useReading(`v2/audit${asked ? `?${asked}` : ''}`, { fresh });
-  const [older, setOlder] = useState(/** @type {{ entries: Happening[], before: string } | null} */ (null)), [refused, setRefused] = useState(/** @type {Error | null} */ (null));
+  const [older, setOlder] = useState(/** @type {{ entries: HistoryEntry[], before: string } | null} */ (null)), [refused, setRefused] = useState(/** @type {Error | null} */ (null));
   const isHere = useRef(true);
   useEffect(() => () => { isHere.current = false; }, []);
   if (error && !value) return html`<${Failed} error=${error} again=${again} />`;
   if (!value) return html`<${Waiting} rows=${10} />`;
-  const newest = /** @type {Happening[]} */ (value.Entries), known = new Set(newest.map(nameOf));
+  const newest = /** @type {HistoryEntry[]} */ (value.Entries), known = new Set(newest.map(nameOf));
   const entries = [...newest, ...(older?.entries || []).filter((one) => !known.has(nameOf(one)))], before = older ? older.before : value.Before;
   const more = async () => {
     setRefused(null);

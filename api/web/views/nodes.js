@@ -13,11 +13,11 @@ export function Nodes(_) {
   const term = useStore((state) => `${state.standing?.ActingNode}/${state.standing?.Term}/${state.standing?.IsHealthy}`), minute = useStore((state) => state.standing?.Time.slice(0, 16));
   const { value, error, again } = useReading('v2/nodes', { fresh: `${term}/${minute}` });
   useTitle('Nodes');
-  const found = /** @type {NodesReply | null} */ (value);
+  const found = /** @type {Nodes | null} */ (value);
   return html`<div class="sheet"><header class="head"><h1>Nodes</h1></header><div class="page nodes">${found ? html`<${Found} found=${found} />` : error ? html`<${Failed} error=${error} again=${again} />` : html`<${Waiting} rows=${10} />`}</div></div>`;
 }
 
-/** @param {{ found: NodesReply }} props */
+/** @param {{ found: Nodes }} props */
 function Found({ found }) {
   const { ActingNode: acting, Sentence: sentence } = found, warnings = useStore((state) => state.standing?.Warnings) || [], trouble = useStore((state) => state.standing?.Error);
   const isFine = found.Tone === 'ok' || found.Tone === 'done';
@@ -29,7 +29,7 @@ function Found({ found }) {
     <section><h3>Polling of ${count(found.CountInstances)} servers<span>last hour</span></h3><div class="watchers">${found.Nodes.map((node) => html`<${Watcher} key=${`${node.Name} ${node.Host}`} node=${node} />`)}</div></section>`;
 }
 
-/** A lane for each node, with its terms of the last seven days. @param {{ found: NodesReply }} props */
+/** A lane for each node, with its terms of the last seven days. @param {{ found: Nodes }} props */
 function Terms({ found }) {
   const until = now(), from = Math.floor(until / DAY_MS - 6) * DAY_MS, part = (/** @type {number} */ time) => ((Math.max(time, from) - from) / (until - from)) * 100;
   const days = Array.from({ length: Math.ceil((until - from) / DAY_MS) }, (_, i) => from + i * DAY_MS), terms = found.Terms;

@@ -16,7 +16,7 @@ export function Recovery({ params: { uid } }) {
   const live = useStore((state) => /** @type {RecoveryTimeline | undefined} */ (state.recoveries[uid])), seq = useStore((state) => state.seq);
   const masters = useStore((state) => state.standing?.Headline); // an outage can end without this recovery
   const { value, error, again } = useReading(`v2/recoveries/${encodeURIComponent(uid)}`, { fresh: `${seq}/${live?.State}/${masters}` });
-  const found = /** @type {RecoveryReply | null} */ (value);
+  const found = /** @type {RecoveryExplanation | null} */ (value);
   const timeline = found && live && found.Timeline.State === 'running' ? live : found?.Timeline;
   const cluster = useStore(() => found && (clusterOf(found.ClusterId) || clusterOf(found.ClusterAlias) || clusterOf(found.ClusterName))); // its name changes with its master
   useTitle(found ? `Recovery of ${found.ClusterAlias || found.ClusterName}` : 'Recovery');
@@ -30,7 +30,7 @@ export function Recovery({ params: { uid } }) {
 const LOOKS = { running: 'run', done: 'safe', refused: 'none' };
 const MARKS = { running: 'run', done: 'done', refused: 'down' };
 
-/** @param {{ found: RecoveryReply, timeline: RecoveryTimeline, again: () => void }} props */
+/** @param {{ found: RecoveryExplanation, timeline: RecoveryTimeline, again: () => void }} props */
 function Told({ found, timeline, again }) {
   const { State: state, IsPlanned: isPlanned, SuccessorName: successor, FailedName: failed } = timeline;
   const began = parse(found.StartTimestamp), elapsed = useElapsed(timeline, began), [, bold = '', rest = timeline.Sentence] = successor && timeline.Sentence.startsWith(successor) ? ['', successor, timeline.Sentence.slice(successor.length)] : [];
@@ -59,7 +59,7 @@ function Told({ found, timeline, again }) {
     <p class="unseen">${failed && `The server that failed: ${failed}`}</p></div>`;
 }
 
-/** @param {{ found: RecoveryReply, timeline: RecoveryTimeline, again: () => void }} props */
+/** @param {{ found: RecoveryExplanation, timeline: RecoveryTimeline, again: () => void }} props */
 function Acknowledging({ found, timeline, again }) {
   const [comment, setComment] = useState(''), [refused, setRefused] = useState(''), [isSent, setSent] = useState(false);
   const locked = useWhyNot(), done = timeline.Acknowledgement, until = parse(timeline.BlockedUntil);
@@ -85,7 +85,7 @@ function Acknowledging({ found, timeline, again }) {
     <button class="button primary" disabled=${Boolean(locked) || isSent} title=${locked || null}>Acknowledge</button></div>${refused && html`<p class="high" role="alert"><${Named} text=${refused} /></p>`}${locked && html`<p class="note">${locked}</p>`}</form>`;
 }
 
-/** Nobody was promoted: a person has to decide. @param {{ found: RecoveryReply, timeline: RecoveryTimeline }} props */
+/** Nobody was promoted: a person has to decide. @param {{ found: RecoveryExplanation, timeline: RecoveryTimeline }} props */
 function WaysOut({ found, timeline }) {
   const locked = useWhyNot(), mayChange = useStore((state) => state.session?.MayChange !== false);
   return html`<section class="choices"><h3>What you can do</h3><ol>${timeline.WaysOut.map(({ Text: text, Detail: detail, ForceKey: key }) => html`<li><div><b><${Named} text=${text} /></b><p><${Named} text=${detail} /></p></div>

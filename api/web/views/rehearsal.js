@@ -22,7 +22,7 @@ export function Rehearsal({ params: { hint }, query }) {
 /** With the server's name in bold. @param {string} headline @param {string} name */
 const lead = (headline, name) => (name && headline.startsWith(name) ? html`<b>${name}</b>${headline.slice(name.length)}` : headline);
 
-/** What speaks for a server is no news of one that may not be promoted. @param {RehearsalReply['Candidates'][0]} candidate */
+/** What speaks for a server is no news of one that may not be promoted. @param {Rehearsal['Candidates'][0]} candidate */
 const reasons = ({ MayBePromoted: may, Reasons: all, Drawbacks: against }) => [...new Set(may || !against.length ? all : against)];
 
 /** What was shown before stays until the next answer. @template T @param {T | null} value @returns {T | null} */
@@ -42,7 +42,7 @@ function Question({ cluster, hint, dead }) {
   const servers = new Map(((tree && tree.Servers) || []).map((/** @type {ServerState} */ one) => [keyText(one.InstanceKey), one]));
   /** @param {string} key */
   const nameOf = (key) => servers.get(key)?.Name || key.replace(/:3306$/, '');
-  const known = useKept(/** @type {RehearsalReply | null} */ (value));
+  const known = useKept(/** @type {Rehearsal | null} */ (value));
   if (cluster.Rank < 2 || known?.IsMasterDead) return html`<div class="page"><${Empty}>${cluster.MasterName} is already down. ${cluster.RecoveryUID && html`<${Link} class="link" to=${path('recovery', cluster.RecoveryUID)}>See its recovery</${Link}>`}</${Empty}></div>`;
   if (error) return html`<div class="page"><${Failed} error=${error} again=${again} /></div>`;
   if (!known) return html`<div class="page"><${Waiting} rows=${8} /></div>`;
@@ -69,7 +69,7 @@ function Question({ cluster, hint, dead }) {
 }
 
 /**
- * @param {{ found: RehearsalReply, hint: string, servers: Map<string, ServerState>, dead: string[], suppose: (key: string, isDead: boolean) => void, nameOf: (key: string) => string }} props
+ * @param {{ found: Rehearsal, hint: string, servers: Map<string, ServerState>, dead: string[], suppose: (key: string, isDead: boolean) => void, nameOf: (key: string) => string }} props
  */
 function Ranking({ found, hint, servers, dead, suppose, nameOf }) {
   const rest = found.Candidates.length - SHOWN;
@@ -88,7 +88,7 @@ function Ranking({ found, hint, servers, dead, suppose, nameOf }) {
   })}${rest > 0 && html`<li class="rest">${many(rest, 'more', 'more')}, none better than these.</li>`}</ol>`;
 }
 
-/** What is done side by side takes as long as the slowest. @param {{ steps: RehearsalReply['Steps'], nameOf: (key: string) => string }} props */
+/** What is done side by side takes as long as the slowest. @param {{ steps: Rehearsal['Steps'], nameOf: (key: string) => string }} props */
 function Expected({ steps, nameOf }) {
   const times = new Map(steps.map((one) => [one.Number, one.ExpectedMs]));
   return html`<ol class="steps timed">${stepsOf(/** @type {any} */ (steps), (key) => nameOf(keyText(key))).map(({ names, text, numbers }) => {
@@ -100,9 +100,9 @@ function Expected({ steps, nameOf }) {
 /** @type {Record<string, string>} */
 const OUTCOMES = { 'writes-continue': 'writes continue', 'automatic-failover': 'automatic failover', 'needs-human': 'needs a human' };
 
-/** Losses with the same outcome share a line. @param {{ losses: RehearsalReply['Survival'], nameOf: (key: string) => string }} props */
+/** Losses with the same outcome share a line. @param {{ losses: Rehearsal['Survival'], nameOf: (key: string) => string }} props */
 function Survival({ losses, nameOf }) {
-  /** @type {Map<string, { loss: RehearsalReply['Survival'][0], names: string[] }>} */
+  /** @type {Map<string, { loss: Rehearsal['Survival'][0], names: string[] }>} */
   const lines = new Map();
   for (const loss of losses) {
     const same = [loss.Kind, loss.Outcome, loss.Detail].join(), line = lines.get(same) || { loss, names: [] };

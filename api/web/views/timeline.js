@@ -6,6 +6,8 @@ import { plain } from '../plans/words.js';
 import { get } from '../store.js';
 import { millis, now } from '../words.js';
 
+/** @typedef {Omit<TimelineStep, 'Phase'> & { Phase: TimelineStep['Phase'] | 'Detect' }} ChartStep */
+
 const REPLAY_MS = 9000;
 const TICKS = [10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10000, 20000, 60000, 120000, 300000, 600000, 3600000];
 
@@ -58,7 +60,7 @@ function Chart({ timeline, shown, total, hasCursor }) {
   const round = TICKS.find((size) => span / size <= 6) || 86400000, first = Math.ceil((from + lead) / round);
   const ticks = Array.from({ length: Math.floor((total + lead) / round) - first + 1 }, (_, i) => (first + i) * round);
   const at = isOpen ? end : Math.min(shown, total);
-  /** @type {TimelineStep[]} */
+  /** @type {ChartStep[]} */
   const detection = lead ? [{ InstanceKey: { Hostname: '', Port: 0 }, Phase: 'Detect', Name: timeline.FailedName, Text: 'Last contact, until the recovery begins', State: 'past', BeginMs: -lead, EndMs: 0, Error: '' }] : [];
   let phase = '';
   return html`<div class="chart" role="list"><div class="axis" aria-hidden="true"><span></span><span></span><span class="track">

@@ -19,7 +19,7 @@ function whether({ RecoveriesOff, RecoveriesOffDetail, HeldBackBy, IsBlocked }, 
   return RecoveriesOff ? `Off ${RecoveriesOffDetail}`.trim() : HeldBackBy ? html`Held back<span class="why"><${Named} text=${HeldBackBy} /></span>` : 'On';
 }
 
-/** @param {{ finding: Finding, server?: ServerState, choose: (server: ServerState) => void }} props */
+/** @param {{ finding: FindingState, server?: ServerState, choose: (server: ServerState) => void }} props */
 function FindingItem({ finding, server, choose }) {
   const tone = finding.Severity === 'critical' ? 'down' : 'warn';
   return html`<button class=${`finding tone-${tone}`} data-code=${finding.Code} onClick=${() => server && choose(server)}><${Mark} name=${tone} /><span><${Named} text=${sentence(finding.Reason)} /></span></button>
@@ -30,7 +30,7 @@ function FindingItem({ finding, server, choose }) {
 export function AboutCluster({ tree: { cluster, servers }, plans, choose, center, setCenter }) {
   const isOn = useStore((state) => state.standing?.RecoveriesEnabled !== false);
   const wrong = cluster.Findings.filter((one) => one.Severity !== 'info');
-  const serverOf = (/** @type {Finding} */ finding) => servers.find((one) => idOf(one.InstanceKey) === idOf(finding.InstanceKey));
+  const serverOf = (/** @type {FindingState} */ finding) => servers.find((one) => idOf(one.InstanceKey) === idOf(finding.InstanceKey));
   /** @type {Map<string, number>} */
   const centers = new Map();
   for (const one of servers) if (one.DataCenter) centers.set(one.DataCenter, (centers.get(one.DataCenter) || 0) + 1);

@@ -29,5 +29,5 @@ export const Group = ({ title, plans: dialogs, actions = [], rows }) => html`<se
 /** A clause as a sentence. A server's name keeps its case. @param {string} text */
 export const sentence = (text) => `${text.replace(/^[a-z](?=[a-z]*[ ,])/, (letter) => letter.toUpperCase())}.`;
 
-/** @param {{ finding: Finding }} props */
+/** @param {{ finding: FindingState }} props */
 export const Remedy = ({ finding }) => html`<p class="remedy"><${Named} text=${sentence(finding.Remedy)} /></p>`;

@@ -7,6 +7,7 @@ import { Group } from './parts.js';
 
 const SHOWN = 8;
 const REFRESH_MS = 3000; // the record follows the polls, so no event announces its changes
+/** @type {Record<string, string>} */
 const WRITES = { writable: 'last seen writable', 'read-only': 'last seen read-only', never: 'never seen writable' };
 
 /** @param {{ cluster: ClusterState }} props */
