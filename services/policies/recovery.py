@@ -53,7 +53,7 @@ def hook_policy(settings: EffectiveSettings) -> HookPolicy:
 
 def timing(settings: EffectiveSettings) -> Timing:
     return Timing(
-        dial=settings.InstanceHeartbeatMilliseconds / 1000,
+        reconnect=settings.InstanceHeartbeatMilliseconds / 1000,
         switch=Timing().switch + round_trips.allowance(2),
         connect_replica=Timing().connect_replica + round_trips.allowance(2 * round_trips.LOGIN),
         connect_in_switch=Timing().connect_in_switch + round_trips.allowance(2 * round_trips.LOGIN),
