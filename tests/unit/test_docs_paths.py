@@ -21,3 +21,11 @@ def test_every_path_exists() -> None:
                 missing.append(f"{page.relative_to(ROOT)}: {path}")
     assert found > 40
     assert missing == []
+
+
+def test_no_two_files_on_the_path_of_a_failover_share_a_name() -> None:
+    page = (ROOT / "docs/development/architecture.md").read_text(encoding="utf-8")
+    section = page.partition("\n## A failover\n")[2].partition("\n## ")[0]
+    names = [path.rpartition("/")[2] for path in set(PATH.findall(section)) if path.endswith(".py")]
+    assert len(names) > 30
+    assert sorted(names) == sorted(set(names))
