@@ -14,11 +14,11 @@ from actors.packed import packed
 from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
-    from actors.gateway.actor import Gateway
+    from actors.gateway.gateway_actor import Gateway
     from actors.gateway.push import Push
-    from actors.leader.actor import LeaderActor
+    from actors.leader.leader_actor import LeaderActor
     from actors.probe import Probe
-    from actors.topology.actor import TopologyActor
+    from actors.topology.topology_actor import TopologyActor
     from services.changes.cluster_view import ClusterView
 
 __all__ = ["GatewayClient", "LeaderClient", "ProbeClient", "TopologyClient"]
@@ -55,9 +55,9 @@ class TopologyClient(ActorClient["TopologyActor"]):
     learn = _topology(lambda topology: topology.learn, seconds=2.0)
     view_of = _topology(lambda topology: topology.view_of, seconds=2.5)
 
-    async def leading(self, acts: bool, *, seconds: float = 2.0) -> str:
+    async def leading(self, is_leader: bool, *, seconds: float = 2.0) -> str:
         """Report whether this node is the leader, and return Topology's run id. Also checks liveness."""
-        return await self.call(lambda topology: topology.leading, seconds, acts)
+        return await self.call(lambda topology: topology.leading, seconds, is_leader)
 
     async def fresh_view_of(
         self, key: InstanceKey, others: tuple[InstanceKey, ...], *, heartbeat_seconds: float
@@ -95,7 +95,7 @@ class LeaderClient(ActorClient["LeaderActor"]):
     stop = _leader(lambda leader: leader.stop, seconds=8.0)
 
     # for Topology
-    consider = _leader(lambda leader: leader.consider, seconds=2.0)
+    receive_findings = _leader(lambda leader: leader.receive_findings, seconds=2.0)
     fence_deposed = _leader(lambda leader: leader.fence_deposed, seconds=2.0)
     stand_by = _leader(lambda leader: leader.stand_by, seconds=2.0)
     masters = _leader(lambda leader: leader.masters, seconds=2.0)

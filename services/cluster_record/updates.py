@@ -20,7 +20,14 @@ from services.cluster_record.members import (
     new_member,
     next_member,
 )
-from services.cluster_record.record import (
+from services.cluster_record.required_gtids import inherited_by, required_after_poll
+from services.cluster_record.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
+from services.model.channel import NETWORK_ERRNOS
+from services.model.external_channel import ExternalChannel
+from services.model.holdings import authored_by
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
     Baseline,
     ClusterKind,
@@ -30,13 +37,6 @@ from services.cluster_record.record import (
     Role,
     WriteState,
 )
-from services.cluster_record.required_gtids import inherited_by, required_after_poll
-from services.cluster_record.reused_gtids import swap_orphans_on_promotion, update_orphaned_gtids
-from services.model.channel import NETWORK_ERRNOS
-from services.model.external_channel import ExternalChannel
-from services.model.holdings import authored_by
-from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
 from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
@@ -140,13 +140,14 @@ def _with_master(record: ClusterRecord, master: Instance, old: Instance, former_
             record, replace(former, role=Role.MASTER) if former.role is Role.REPLICA else former
         )
     # In the store of an earlier release, the durability record shows that the master was once writable.
-    was_writable = not record.members and master.durability.is_protected and master.durability.started_at
+    writable_run = master.durability.stored_started_at
+    was_writable = not record.members and master.durability.is_protected and writable_run
     new = ClusterRecord(
         kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,
         members=record.members,
         master=master.key,
         writes=WriteState.WRITABLE if was_writable else WriteState.NEVER,
-        started_at=master.durability.started_at if was_writable else master.started_at,
+        started_at=writable_run if was_writable else master.started_at,
         writers=record.writers,
         external_channels=record.external_channels,
         required_gtids=inherited_by(master, old, record),

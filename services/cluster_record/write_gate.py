@@ -1,7 +1,9 @@
 """The write gate, which is the only place that decides whether a server may be made writable.
 
-Every step that makes a server writable is created from its verdict. Each condition requires positive
-evidence from the cluster record, so unforeseen situations are refused.
+Every step that makes a server writable is created from its verdict. The gate objects to the dangers that the
+cluster record and the last polls show, and grants everything else. A grant is therefore no proof of safety:
+without a record, even a failover between two blank servers is granted. The analysis must establish that the
+master has failed, and the planner that the successor has its data.
 """
 
 from __future__ import annotations
@@ -24,12 +26,12 @@ from services.cluster_record.objections import (
     WriteReason,
     command_for,
 )
-from services.cluster_record.record import ClusterKind, MemberState, Role, WriteState
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterKind, MemberState, Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 
 __all__ = ["Condition", "Objection", "Verdict", "WriteReason", "group_switch_gate", "write_gate"]

@@ -7,9 +7,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from services.changes.journal.explanation import RecordedDecision, StoredExplanation
-from services.changes.journal.facts import Fact, read_facts
+from services.changes.journal.note_facts import Fact, read_facts
 from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, decode_steps
-from services.changes.outage import LossEstimate, detection_seconds, lost_by, outage_seconds
 from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.notes import NoteCode
@@ -21,6 +20,7 @@ from services.model.records.recoveries import (
     Recovery,
     RecoveryStep,
 )
+from services.node.outage import LossEstimate, detection_seconds, lost_by, outage_seconds
 from services.operations.progress import REQUEST_KIND
 from services.planning.operations.kinds import kind_of
 from services.planning.plan import Step
@@ -47,8 +47,8 @@ __all__ = ["Timeline", "build_timeline"]
 
 _PHASES = {
     StepKind.STOP_RECEIVER: "Freeze",
-    StepKind.CLOSE: "Close",
-    StepKind.OPEN: "Open",
+    StepKind.SET_READ_ONLY: "Close",
+    StepKind.MAKE_WRITABLE: "Open",
     StepKind.SWITCH: "Open",
     StepKind.VERIFY: "Verify",
     StepKind.DEPOSE: "Finish",

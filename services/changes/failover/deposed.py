@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
+from services.changes.steps.event_scheduler import set_scheduler
 from services.changes.steps.fencing import fence, is_fenced, read_only_warnings
 from services.changes.steps.relay_logs import executed_on
-from services.changes.steps.scheduled_events import set_scheduler
 from services.host.times import utc_now
 from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
@@ -18,7 +18,7 @@ from services.model.transactions import TransactionSet
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.session import FencedSession, Mandate, MandateOverError
+from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.store.store import Store
 
 __all__ = ["fence_deposed"]
@@ -29,7 +29,7 @@ _QUERY_SECONDS = 1.0
 async def fence_deposed(
     instance: Instance,
     login: Login,
-    mandate: Mandate,
+    lease: LeaderLease,
     store: Store,
     examine: Callable[[FencedSession, str], Awaitable[None]] | None = None,
 ) -> str:
@@ -47,7 +47,7 @@ async def fence_deposed(
     if not first and is_fenced(instance) and not receiving:
         return ""
     try:
-        session = await FencedSession.open(instance.key, login, mandate)
+        session = await FencedSession.open(instance.key, login, lease)
         try:
             if not is_fenced(instance):
                 await fence(session, step="deposed")
@@ -60,7 +60,7 @@ async def fence_deposed(
             executed = await executed_on(session)
         finally:
             await session.close()
-    except (MySQLError, MandateOverError) as error:
+    except (MySQLError, LeaseEndedError) as error:
         return f"{instance.key} is deposed and reachable again, but could not be made read-only: {error}"
     if not first:
         return (

@@ -41,14 +41,14 @@ _BEFORE_FAILOVER = {"none": WriterRouting.FOLLOW, "weight_zero": WriterRouting.W
 
 
 class ProxySQL:
-    """Manages all proxies from the leader's event loop. Implements ``services.changes.clients.Clients``."""
+    """Manages all proxies from the leader's event loop. Implements ``changes.client_traffic.Clients``."""
 
     def __init__(
         self,
         settings: Callable[[], Settings],
         masters: CurrentMasters,
         *,
-        acts: Callable[[], bool],
+        is_leader: Callable[[], bool],
         report: Callable[[str], None],
     ) -> None:
         self._settings, self._masters = settings, masters
@@ -57,7 +57,7 @@ class ProxySQL:
             addresses=HostAddresses(),
             writers=self._writer_state,
             named=lambda: all_proxies(settings()),
-            acts=acts,
+            is_leader=is_leader,
             report=report,
         )
         self._keepers: dict[InstanceKey, ProxySQLKeeper] = {}

@@ -13,7 +13,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from services.cluster_record.lost_data import describe_data_loss
-from services.cluster_record.record import Role
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.model.channel import OFFLINE_ERRNOS
 from services.model.coordinates import IncomparableCoordinatesError
@@ -24,7 +23,8 @@ from services.model.durability_policy import (
 )
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.durability_record import HELD, NO_RECORD, DurabilityRecord, Protection
+from services.model.records.cluster_record import Role
+from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.fitness import is_offline
@@ -275,8 +275,10 @@ class _PolicyPlanner:
             yield self._plan(
                 Transition.HOLD,
                 self._confirm_blocked(),
-                self._record_step(replace(record, protection=Protection.SUSPENDED, started_at=HELD)),
-                step(master, StepKind.CLOSE, what, options=ReadOnlyOptions(fences=True)),
+                self._record_step(
+                    replace(record, protection=Protection.SUSPENDED, started_at=0, is_held=True)
+                ),
+                step(master, StepKind.SET_READ_ONLY, what, options=ReadOnlyOptions(fences=True)),
                 step(master, semi_sync, "keep it read-only until a replica acknowledges"),
             )
 
@@ -342,14 +344,14 @@ class _PolicyPlanner:
         master, record = self._master, self._record
         count = min(configured_wait_count(master), len(self._now.reliable))
         needs_replicas = (
-            record.is_protected or master.semi_sync_master_enabled or record.started_at in (0, HELD)
+            record.is_protected or master.semi_sync_master_enabled or record.is_held or not record.started_at
         )
         gate = write_gate(WriteReason.RESTARTED, master, master, self._cluster)
         if not gate.is_granted or (needs_replicas and not count):
             return
         protection = (self._catch_up_step(self._now.reliable, count), *self._wait_count_steps(count))
         yield self._plan(
-            Transition.REOPEN,
+            Transition.MAKE_WRITABLE,
             *(protection if needs_replicas else (self._record_step(record),)),
             writable_step(gate, "make it writable again"),
             *start_scheduler_steps(master, self._policy),

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from services.cluster_record.record import WriteState
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import (
     DurabilityPolicy,
@@ -15,6 +14,7 @@ from services.model.durability_policy import (
     is_unprotected,
 )
 from services.model.instance import CheckOutcome, Instance
+from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.server_runs import is_same_run
 from services.planning.failover.frozen_cluster import acknowledges, is_receiving
@@ -160,7 +160,7 @@ class Situation:
         if is_unprotected(master):
             record = replace(record, protection=Protection.SUSPENDED)
         if not master.read_only and has_restarted(master):
-            record = replace(record, started_at=master.started_at)
+            record = replace(record, started_at=master.started_at, is_held=False)
         if record.wait_count > self.count:  # a restart has reset it, or a DBA has lowered it
             full = max(record.full_count, record.wait_count) if self.has_rebooted else 0
             record = with_wait_count(record, self.count, full)

@@ -120,7 +120,7 @@ async def test_a_recovery_reuses_connections_opened_while_the_master_was_suspect
     node = nodes[0]
     harness.master.kill()
     view = await node.view()
-    node.coordinator.consider(replace(view, findings=()))
+    node.coordinator.start_due_recoveries(replace(view, findings=()))
     opened = await wait_until_async(lambda: all(lock_holders(harness)) and lock_holders(harness))
     reached, proceed = node.hold_before(StepKind.STOP_RECEIVER, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover(view))
@@ -137,7 +137,7 @@ async def test_prepared_connections_are_closed_if_no_recovery_follows(
     node = nodes[0]
     harness.master.kill()
     in_doubt = replace(await node.view(), findings=())
-    node.coordinator.consider(in_doubt)
+    node.coordinator.start_due_recoveries(in_doubt)
     await wait_until_async(lambda: all(lock_holders(harness)))
     await wait_until_async(lambda: not any(lock_holders(harness)))
     assert await node.recoveries() == ()
@@ -159,14 +159,14 @@ async def test_a_non_actionable_failure_is_reported_once_after_it_has_lasted_a_s
     began = time.monotonic()
 
     async def detections() -> tuple[FailureDetection, ...]:
-        node.coordinator.consider(unreachable)
+        node.coordinator.start_due_recoveries(unreachable)
         return await node.store.detections.page(now=utc_now())
 
     (detection,) = await wait_until_async(detections)
     assert time.monotonic() - began > 1.0
     assert (detection.analysis_entry.analysis, detection.is_actionable) == ("UnreachableMaster", False)
     assert await node.recoveries() == ()
-    node.coordinator.consider(replace(view, findings=()))
+    node.coordinator.start_due_recoveries(replace(view, findings=()))
     assert len(await detections()) == 1, "the same failure is not reported again"
 
 
@@ -178,7 +178,7 @@ async def test_a_second_node_cannot_begin_a_recovery_while_one_is_running(
 ) -> None:
     harness.master.kill()
     view = await nodes[0].view()
-    reached, proceed = nodes[0].hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = nodes[0].hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     first = asyncio.ensure_future(nodes[0].recover(view))
     await asyncio.wait_for(reached.wait(), 20)
     before = harness.state()
@@ -252,7 +252,7 @@ async def test_a_promotion_blocks_the_next_automatic_recovery(
     view = await nodes[0].view()
     await nodes[0].recover(view)
     before = harness.state()
-    nodes[1].coordinator.consider(view)
+    nodes[1].coordinator.start_due_recoveries(view)
     await wait_until_async(lambda: not nodes[1].coordinator.busy_clusters, 20)
     assert any("blocked" in line for line in nodes[1].events.messages)
     assert len(await nodes[0].recoveries()) == 1
@@ -268,8 +268,8 @@ async def test_a_finished_recovery_is_not_undone_from_a_stale_list_of_open_recov
     """
     node = nodes[0]
     harness.master.kill()
-    at_recheck, resume_recheck = node.hold_before(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT)
-    at_promotion, resume_promotion = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    at_recheck, resume_recheck = node.hold_before(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT)
+    at_promotion, resume_promotion = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
     await asyncio.wait_for(at_recheck.wait(), 20)
     await asyncio.to_thread(harness.master.start)
@@ -308,7 +308,7 @@ async def test_a_newer_term_in_the_store_cancels_the_recovery(
     harness.master.kill()
     first = LeaseElection(node.store.database, "this", holds_node_lock=True)
     await first.step()
-    reached, proceed = node.hold_before(StepKind.OPEN, JournalPhase.INTENT)
+    reached, proceed = node.hold_before(StepKind.MAKE_WRITABLE, JournalPhase.INTENT)
     recovering = asyncio.ensure_future(node.recover())
     await asyncio.wait_for(reached.wait(), 20)
     second = LeaseElection(other.store.database, "this", holds_node_lock=True)
@@ -320,7 +320,7 @@ async def test_a_newer_term_in_the_store_cancels_the_recovery(
     with pytest.raises(ChangeRefusedError, match="term 1 is over"):
         await recovering
     assert harness.writable() == []
-    other.mandate.term = 2
+    other.lease.term = 2
     other.coordinator.elected()
     await wait_until_async(lambda: _resume_and_check_all_resolved(other), 30)
     assert harness.writable() == []
@@ -422,16 +422,16 @@ async def test_a_refused_failover_is_not_retried_until_the_cluster_changes(
     harness.master.kill()
     gone.kill()
     view = await node.view()
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     assert len(await node.recoveries()) == 1
     until = time.monotonic() + 1.1  # the pause after a first failure is a second
     await wait_until_async(lambda: time.monotonic() > until)
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     assert not node.coordinator.busy_clusters, "nothing has changed"
     gone.start()
     wait_until(lambda: state_of(gone)["receives"])
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     assert node.coordinator.busy_clusters
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     assert len(harness.writable()) == 1
@@ -455,14 +455,14 @@ async def test_a_failover_that_was_refused_because_the_replicas_stalled_briefly_
         view = await node.view()
         with monkeypatch.context() as patch:
             patch.setattr(Sessions, "prepare", connect_and_stall)
-            node.coordinator.consider(view)
+            node.coordinator.start_due_recoveries(view)
             await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
         for replica in harness.replicas:
             replica.resume()
         assert harness.writable() == []
         deadline = time.monotonic() + 10 * MARGIN
         while not harness.writable() and time.monotonic() < deadline:
-            node.coordinator.consider(await node.view())
+            node.coordinator.start_due_recoveries(await node.view())
             await wait_until_async(lambda: not node.coordinator.busy_clusters, 30)
     assert len(harness.writable()) == 1
 
@@ -503,11 +503,11 @@ async def test_no_automatic_recovery_begins_while_recoveries_are_disabled(
     await node.store.registrations.disable_recoveries()
     await node.coordinator.synchronise()
     harness.master.kill()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     assert not node.coordinator.busy_clusters
     await node.store.registrations.enable_recoveries()
     await node.coordinator.synchronise()
-    node.coordinator.consider(await node.view())
+    node.coordinator.start_due_recoveries(await node.view())
     await wait_until_async(lambda: not node.coordinator.busy_clusters, 20)
     assert len(harness.writable()) == 1
 
@@ -531,10 +531,10 @@ async def test_a_node_that_is_not_the_leader_recovers_nothing(
     node = nodes[0]
     harness.master.kill()
     view = await node.view()
-    node.mandate = None  # type: ignore[assignment]
+    node.lease = None  # type: ignore[assignment]
     with pytest.raises(ChangeRefusedError, match="is not the leader"):
         await node.recover(view)
-    node.coordinator.consider(view)
+    node.coordinator.start_due_recoveries(view)
     assert not node.coordinator.busy_clusters
     assert await node.recoveries() == ()
 
@@ -553,7 +553,7 @@ async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_repor
     harness.master.start()
     harness.master.execute("SET GLOBAL rpl_semi_sync_source_enabled = 0", "INSERT INTO app.t VALUES (99)")
     client = connect(harness.master, harness.topology.accounts.application)
-    said = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    said = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert "it is now read-only" in said
     assert f"it has 1 transaction that {promoted.key} lacks" in said
     assert harness.writable() == [promoted]
@@ -565,10 +565,10 @@ async def test_a_deposed_master_is_fenced_at_first_contact_and_the_loss_is_repor
         cursor.execute("SELECT 1")
     client.close()
     assert said in await node.step_messages(), "it is in the recovery's audit"
-    again = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    again = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert again == "", "it is reported only once"
     harness.master.execute("SET GLOBAL read_only = 0")
-    third = await fence_deposed(await harness.poll(harness.master), login, node.mandate, node.store)
+    third = await fence_deposed(await harness.poll(harness.master), login, node.lease, node.store)
     assert "was writable: made read-only again" in third
     assert harness.writable() == [promoted]
 
@@ -577,7 +577,7 @@ async def test_a_server_that_is_not_deposed_is_not_fenced(
     harness: RecoveryHarness, nodes: list[CoordinatorNode]
 ) -> None:
     seen = await harness.poll(harness.master)
-    assert await fence_deposed(seen, login_of(harness.topology), nodes[0].mandate, nodes[0].store) == ""
+    assert await fence_deposed(seen, login_of(harness.topology), nodes[0].lease, nodes[0].store) == ""
     assert harness.writable() == [harness.master]
 
 

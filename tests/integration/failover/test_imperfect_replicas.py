@@ -11,7 +11,7 @@ import pymysql
 import pytest
 
 from services.changes.executor import Executor
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.steps.appliers import stop_both_threads
 from services.model.records.recoveries import JournalPhase
 from services.mysql.errors import ConnectError
@@ -260,7 +260,7 @@ async def test_a_master_that_restarts_read_only_hands_over_its_last_transaction(
         alone = f"SET GLOBAL {semi_sync(harness.master, 'source_enabled')} = 0"
         harness.master.execute(alone, "INSERT INTO app.t VALUES (2)", "SET GLOBAL read_only = 1")
 
-    harness.journal.at(StepKind.DIAL_OLD_MASTER, JournalPhase.INTENT, come_back)
+    harness.journal.at(StepKind.RECHECK_OLD_MASTER, JournalPhase.INTENT, come_back)
     harness.assert_sound(await harness.recover(), rows=(1, 2))
 
 

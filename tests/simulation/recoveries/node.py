@@ -17,7 +17,7 @@ from services.changes.cluster_locks import ClusterLocks
 from services.changes.cluster_states import ClusterStates, Hold, State
 from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.operation_run import OperationRun
 from services.changes.results import ChangeResult
 from services.changes.sessions import Sessions
@@ -40,15 +40,15 @@ from services.planning.plan import Plan
 from services.planning.semi_sync.commit_holders import after_promotion
 from services.policies.recovery import promotion_policy
 from services.recovery.preconditions import Preconditions, repair_backoff_key
-from services.recovery.repairs.change import run_rounds
 from services.recovery.repairs.kinds import REPAIRS, plan_repair, replaces_master
+from services.recovery.repairs.repair_change import run_rounds
 from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 from tests.support.changes.fakes import MemoryCluster
 
-__all__ = ["Journal", "Mandate", "SimulatedNode"]
+__all__ = ["Journal", "LeaderLease", "SimulatedNode"]
 
 _DEFAULTS = Settings(
     RecoverMasterClusterFilters=("*",),
@@ -76,7 +76,7 @@ _CLUSTER = "c"
 _UTC = "2026-11-23T08:00:00Z"
 
 
-class Mandate:
+class LeaderLease:
     setup = "simulated"
     term = 1
 
@@ -285,7 +285,7 @@ class SimulatedNode:
         self._start(self._recover(view, key, promotion_policy(self._settings), hold))
 
     def _consider_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> None:
-        """Start a repair if one is due, as ``Repairs.consider`` does."""
+        """Start a repair if one is due, as ``Repairs.start_if_allowed`` does."""
         if any(other.actionable and replaces_master(view, other) for other in view.findings):
             return
         why = self._preconditions.why_not_repair(view, finding)
@@ -418,7 +418,7 @@ class SimulatedNode:
 
         return Environment(
             recovery_uid="simulated",
-            mandate=Mandate(),
+            lease=LeaderLease(),
             sessions=cast(Sessions, self._steps),
             login=Login("", ""),
             journal=journal,

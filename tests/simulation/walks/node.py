@@ -24,7 +24,7 @@ from services.operations.service import OperationService
 from services.registrations.request import Request, RequestContext
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
-from tests.simulation.recoveries.node import Mandate
+from tests.simulation.recoveries.node import LeaderLease
 from tests.simulation.walks.monitor import Monitor
 from tests.simulation.walks.site import Site
 from tests.simulation.walks.store import open_store
@@ -44,7 +44,7 @@ _TASKS: contextvars.ContextVar[TaskSet | None] = contextvars.ContextVar("tasks",
 
 
 class WalkNode:
-    """``monitor``, ``coordinator`` and ``healing`` are created anew at each start."""
+    """``monitor``, ``coordinator`` and ``operations`` are created anew at each start."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class WalkNode:
         now: Callable[[], float],
         log: Callable[[str], None],
     ) -> None:
-        self.settings, self.is_up, self.mandate = settings, False, Mandate()
+        self.settings, self.is_up, self.lease = settings, False, LeaderLease()
         self.store = open_store()
         """The DBA's connection to the store, which stays open while the node is down."""
         self._site, self._rng, self._now, self._log = site, rng, now, log
@@ -103,19 +103,21 @@ class WalkNode:
             await self.spawn(self._start())
 
     async def _start(self) -> None:
-        mandate = self.mandate = _next_term(self.mandate)
+        lease = self.lease = _next_term(self.lease)
         store = self._own_store = open_store()
         monitor = self.monitor = Monitor(
             self._site, store, self.settings, self._rng, now=self._now, log=self._log
         )
         coordinator = self.coordinator = build_coordinator(
-            store, settings=lambda: self.settings, mandate=lambda: mandate, observer=monitor
+            store, settings=lambda: self.settings, lease=lambda: lease, observer=monitor
         )
-        healing = self.healing = SelfHealing(
-            coordinator, lambda: self.settings, OperationService(coordinator), self.spawn
+        self.operations = OperationService(coordinator)
+        healing = SelfHealing(coordinator, lambda: self.settings, self.operations, self.spawn)
+        monitor.receive_findings = lambda view: (
+            *coordinator.start_due_recoveries(view),
+            *healing.start_due_healing(view, lease),
         )
-        monitor.consider = lambda view: (*coordinator.consider(view), *healing.consider(view, mandate))
-        monitor.fence_deposed = lambda server: healing.returning.answered(server, mandate)
+        monitor.fence_deposed = lambda server: healing.returning.answered(server, lease)
         await monitor.load()
         coordinator.elected()
         self.is_up = True
@@ -161,7 +163,7 @@ class WalkNode:
         """Return what an operator reads: the reasons of all findings, and the errors of the last recovery."""
         if not self.is_up:
             return []
-        views, reasons = self.monitor.views(), self.monitor.findings.not_acted_upon
+        views, reasons = self.monitor.views(), self.monitor.handover.not_acted_upon
         found = [
             f"{finding.analysis} {finding.analyzed_instance_key}: {reason}"
             for view in views
@@ -174,7 +176,7 @@ class WalkNode:
         return [*found, *filter(None, last.all_errors if last is not None else ())]
 
 
-def _next_term(last: Mandate) -> Mandate:
-    mandate = Mandate()
-    mandate.term = last.term + 1
-    return mandate
+def _next_term(last: LeaderLease) -> LeaderLease:
+    lease = LeaderLease()
+    lease.term = last.term + 1
+    return lease

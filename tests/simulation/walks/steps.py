@@ -11,7 +11,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import MasterReachableError, StepFailedError
 from services.changes.steps.actions import Action
 from services.changes.steps.durability_checks import record_durability
-from services.changes.steps.promotion import depose
+from services.changes.steps.promotion_actions import depose
 from services.model.instance import CheckOutcome, ThreadState
 from services.mysql.errors import ConnectError
 from services.planning.plan import Step
@@ -39,7 +39,7 @@ class WalkSteps(Steps):
             StepKind.AWAIT_REPLICAS: self._await_replicas,
             StepKind.CONFIRM_BLOCKED: self._confirm_blocked,
             StepKind.SEMI_SYNC_SOURCE_ON: self._semi_sync_source_on,
-            StepKind.CLOSE: self._set_read_only,
+            StepKind.SET_READ_ONLY: self._set_read_only,
             StepKind.CHECK_NO_EXTRA: self._check_no_extra,
             StepKind.REJOIN: self._rejoin,
             StepKind.RESTORE_SEMI_SYNC_REPLICA: self._restore_semi_sync_replica,

@@ -25,7 +25,7 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.plan import RefusalCode
 from services.planning.step_kinds import StepKind
@@ -111,7 +111,7 @@ def test_recorded_steps_have_their_times_remarks_and_errors() -> None:
         raise OSError("gone")
     succeeded, failed = read_explanation([entry(record_to_json(record))]).steps
     assert (succeeded.step.kind, succeeded.saw, succeeded.error) == (
-        StepKind.DIAL_OLD_MASTER,
+        StepKind.RECHECK_OLD_MASTER,
         ("unreachable: refused",),
         "",
     )

@@ -9,14 +9,14 @@ from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import check_write_gate
 from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
-from services.cluster_record.record import ClusterKind
 from services.cluster_record.write_gate import Condition, WriteReason, write_gate
 from services.model.cluster import ClusterIdentity
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
-from services.model.records.durability_record import HELD, DurabilityRecord, Protection
+from services.model.records.cluster_record import ClusterKind
+from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
@@ -39,7 +39,9 @@ def test_only_the_gate_creates_a_step_that_makes_a_server_writable():
         )
         if given and ast.unparse(node.func) == "implements":  # registers an action
             return False
-        return any(ast.unparse(argument) in ("StepKind.OPEN", "StepKind.SWITCH") for argument in given)
+        return any(
+            ast.unparse(argument) in ("StepKind.MAKE_WRITABLE", "StepKind.SWITCH") for argument in given
+        )
 
     files = [file for package in ("services", "actors", "api") for file in (ROOT / package).rglob("*.py")]
     texts = {file: text for file in files if "StepKind" in (text := file.read_text())}
@@ -70,7 +72,7 @@ def test_a_master_that_a_dba_set_read_only_stays_read_only_after_a_restart():
         == site.failed_conditions(WriteReason.READ_ONLY_ROOT)
         == set()
     )
-    site.inventory.set_registered(key("m"), durability=DurabilityRecord(started_at=HELD))
+    site.inventory.set_registered(key("m"), durability=DurabilityRecord(is_held=True))
     assert site.failed_conditions() == set()
 
 
@@ -236,7 +238,7 @@ def test_a_master_that_has_lost_data_is_replaced_like_a_dead_master(returned):
     )
     assert (site.finding().recovery, site.finding().actionable) == (RecoveryKind.LOST_DATA, True)
     plan = site.failover()
-    assert builders.only_step(plan, StepKind.DIAL_OLD_MASTER).options.has_lost_data
+    assert builders.only_step(plan, StepKind.RECHECK_OLD_MASTER).options.has_lost_data
     assert builders.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync.wait_point == "AFTER_SYNC"
 
 
@@ -597,7 +599,7 @@ def test_a_writable_replica_of_a_read_only_master_stays_writable_if_a_dba_stoppe
     site.wait(70)
     site.set("a", read_only=False, **({"receiver_state": ThreadState.STOPPED} if was_stopped else {}))
     site.kill("m")
-    closes = [step for step in site.failover().steps if step.kind is StepKind.CLOSE]
+    closes = [step for step in site.failover().steps if step.kind is StepKind.SET_READ_ONLY]
     assert [step.instance for step in closes] == ([] if was_stopped else [key("a")])
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from services.cluster_record.record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.records.recoveries import DeposedMaster
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
@@ -40,7 +40,7 @@ class StoreSyncNode:
         self.messages: list[str] = []
         self.inventory = Inventory(InventoryPolicy())
         self.store_sync = StoreSync(store, self.inventory, self._event)
-        self.store_sync.acts = True
+        self.store_sync.is_leader = True
 
     def _event(self, _kind: str, text: str, *_: object) -> None:
         with closing(sqlite3.connect(self.store.database.path)) as connection:
@@ -179,7 +179,7 @@ async def test_a_writable_deposed_master_is_reinstated_only_after_its_deposal_is
 
 async def test_a_follower_records_no_changes(node: StoreSyncNode) -> None:
     await node.start()
-    node.store_sync.acts = False
+    node.store_sync.is_leader = False
     assert await node.observe(master(NEW), replica(OLD, of=NEW)) == frozenset()
     assert await node.deposed() == [OLD]
 

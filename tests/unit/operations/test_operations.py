@@ -13,10 +13,10 @@ from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.config import settings_for_demo
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
-from services.recovery.silent_master.witnesses import Witnesses
+from services.recovery.silent_master.witness_checks import Witnesses
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
-from tests.support.changes.fakes import FakeMandate
+from tests.support.changes.fakes import FakeLease
 from tests.support.waiting import wait_until_async
 from tests.unit.recovery.builders import MASTER, REPLICA, view_of
 
@@ -50,7 +50,7 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
     view = view_of()
     with coordinator.runner.locks.hold("c1", TAKEOVER) as operation:
         assert not operation.stop_reason()
-        ((key, why),) = coordinator.consider(view)
+        ((key, why),) = coordinator.start_due_recoveries(view)
         assert (key, why) == (MASTER, str(operation))
         assert why.startswith(f"held by {TAKEOVER} since ")
         expected = f": DeadMaster of {MASTER} is not recovered: {why}"
@@ -66,7 +66,7 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
             await coordinator.recover_now(view, view.findings[0])
         assert observer.polled == []
     assert observer.polled == [MASTER], "the recovery is considered again at once"
-    assert coordinator.consider(view) == ()
+    assert coordinator.start_due_recoveries(view) == ()
     assert coordinator.busy_clusters == {"c1"}
     with (
         pytest.raises(ClusterLockedError, match="a recovery of the cluster is running"),
@@ -90,7 +90,7 @@ async def test_a_witness_whose_test_has_just_ended_is_not_restored(
     store: Store, tmp_path: Path, connection_attempts: list[InstanceKey]
 ) -> None:
     settings = settings_for_demo(tmp_path / "o.db").settings
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, RecordingObserver(), ClusterStates())
+    witnesses = Witnesses(store, lambda: settings, FakeLease, RecordingObserver(), ClusterStates())
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     left = await store.witnesses.open()
     await store.witnesses.end("c1")
@@ -104,7 +104,7 @@ async def test_a_witness_is_not_restored_during_a_recovery(
     """The recovery has stopped that IO thread. If restarted, it could acknowledge transactions."""
     settings = settings_for_demo(tmp_path / "o.db").settings
     states = ClusterStates()
-    witnesses = Witnesses(store, lambda: settings, FakeMandate, RecordingObserver(), states)
+    witnesses = Witnesses(store, lambda: settings, FakeLease, RecordingObserver(), states)
     await store.witnesses.begin("c1", REPLICA, 60, term=7)
     recovery = states.enter("c1", State.CONFIRMING)
     await witnesses.restore(await store.witnesses.open())

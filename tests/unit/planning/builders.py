@@ -17,7 +17,7 @@ from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.dead_master import plan_promotion
+from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.operations.move_checks import Servers
 from services.planning.plan import FailoverPlan, Refusal, Step
@@ -154,7 +154,9 @@ def stage_summaries(plan: FailoverPlan) -> list[str]:
     for step in plan.steps:
         of = f" of {step.source.hostname}" if step.source.hostname else ""
         holding = (
-            f" ({shorten_gtids(step.gtid_set)})" if step.kind in (StepKind.DRAIN, StepKind.COVER) else ""
+            f" ({shorten_gtids(step.gtid_set)})"
+            if step.kind in (StepKind.DRAIN, StepKind.FETCH_MISSING)
+            else ""
         )
         lines.setdefault(step.stage, []).append(f"{step.kind.value} {step.instance.hostname}{of}{holding}")
     return [", ".join(stage) for _, stage in sorted(lines.items())]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.cluster_record.record import ClusterRecord, Member, Role
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterRecord, Member, Role
 from services.planning.eligibility import restrict_to_co_master
 from services.planning.failover.orphans import NO_ROUNDS
 from services.planning.failover.read_only_master import plan_make_writable
@@ -29,7 +29,7 @@ def test_a_read_only_master_is_made_writable() -> None:
     plan = plan_make_writable(
         key("m"), servers_of(master(read_only=True, cluster_record=RECORDED)), NO_ROUNDS
     )
-    assert [step.kind for step in plan.steps] == [StepKind.OPEN]
+    assert [step.kind for step in plan.steps] == [StepKind.MAKE_WRITABLE]
     assert plan.successor == key("m")
 
 

@@ -14,7 +14,7 @@ from services.changes.change import ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView, FreshViews
 from services.changes.errors import ChangeRefusedError
-from services.changes.failover.dead_master import DeadMasterRecovery
+from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.results import ChangeResult
 from services.host.times import seconds_until, utc_now
 from services.model.instance import Instance
@@ -23,18 +23,18 @@ from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry
 from services.model.request_errors import NodeError
 from services.model.topology.aliases import LOST_IN_RECOVERY
-from services.mysql.session import Mandate
+from services.mysql.session import LeaderLease
 from services.planning.failover.frozen_cluster import indirect_replicas
 from services.policies.recovery import promotion_policy
-from services.recovery.detections import build_analysis_entry
-from services.recovery.downtimes import register_downtimes
 from services.recovery.failover.inherited_channels import with_inherited_channels
 from services.recovery.failover.pre_failover import view_after_hooks
 from services.recovery.failover.ready_sessions import PreparedSessions
+from services.recovery.failure_detections import build_analysis_entry
 from services.recovery.recovery_change import RecoveryChange, RecoveryContext, RecoveryRequest, build_outcome
 from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silent_masters import SilentMasters
 from services.recovery.start_queue import Urgency, failover_urgency
+from services.registrations.own_downtimes import register_downtimes
 
 __all__ = ["Failover", "FailoverContext", "resume_failover"]
 
@@ -58,10 +58,10 @@ class Failover(RecoveryChange):
         view: ClusterView,
         finding: ReplicationAnalysis,
         request: RecoveryRequest,
-        mandate: Mandate,
+        lease: LeaderLease,
     ) -> None:
         super().__init__(context.recovery, view, finding, request)
-        self._shared, self._mandate, self.backoff_name = context, mandate, view.cluster.id
+        self._shared, self._lease, self.backoff_name = context, lease, view.cluster.id
         self._is_alive = finding.recovery is RecoveryKind.LIVING_MASTER
         self._stray_poll: asyncio.Task[tuple[Instance, ...]] | None = None
 
@@ -73,7 +73,7 @@ class Failover(RecoveryChange):
         async with super().scope():
             # Opening sessions changes nothing, so it overlaps with the quorum check and the store access.
             replicas = self.view.replicas_of(self.subject)
-            self.sessions, self._opening = self._shared.ready.take(self.view, replicas, self._mandate)
+            self.sessions, self._opening = self._shared.ready.take(self.view, replicas, self._lease)
             self.sessions.is_connect_unanswered = self._shared.silent.is_connect_unanswered
             try:
                 yield

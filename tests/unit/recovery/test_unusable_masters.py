@@ -10,7 +10,7 @@ from services.analysis import AnalysisPolicy, analyze
 from services.changes.cluster_view import ClusterView
 from services.model.instance import Instance, ThreadState
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
-from services.planning.failover.dead_master import plan_freeze, prepend_read_only_step
+from services.planning.failover.failover_plan import plan_freeze, prepend_read_only_step
 from services.planning.step_kinds import StepKind
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
@@ -86,7 +86,7 @@ def test_the_master_is_set_read_only_before_the_io_threads_are_stopped() -> None
     replicas = [server("a", "m"), replace(server("b", "m"), receiver_state=ThreadState.STOPPED)]
     plan = prepend_read_only_step(plan_freeze("c", server("m"), replicas))
     assert [(step.number, step.stage, step.kind) for step in plan.steps] == [
-        (1, 1, StepKind.CLOSE_MASTER),
+        (1, 1, StepKind.FENCE_LIVE_MASTER),
         (2, 2, StepKind.STOP_RECEIVER),
         (3, 2, StepKind.STOP_RECEIVER),
     ]

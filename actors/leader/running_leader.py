@@ -105,15 +105,17 @@ class RunningLeader:
         self.publishing = Publishing(
             store,
             settings,
-            acts=lambda: self._is_leader,
+            is_leader=lambda: self._is_leader,
             report=lambda text: links.events.report("masters", text, NO_KEY, ""),
         )
-        self.observer = RecoveryObserver(links, settings, self.consider, self.publishing.proxysql.promoted)
+        self.observer = RecoveryObserver(
+            links, settings, self.start_recoveries_and_healing, self.publishing.proxysql.promoted
+        )
         self._member_views = create_member_views(election, settings, self.observer.disputed)
         self.coordinator = Coordinator(
             store,
             settings,
-            self.election_loop.mandate,
+            self.election_loop.lease,
             self.observer,
             (spec.hostname, spec.token),
             member_views=self._member_views,
@@ -126,7 +128,7 @@ class RunningLeader:
             store,
             lambda: webhook_policy(settings()),
             lambda text: links.events.report("hook", text, NO_KEY, ""),
-            acts=lambda: self._is_leader,
+            is_leader=lambda: self._is_leader,
             node=spec.hostname,
             view_of=links.topology.view_of,
             unstored=self.coordinator.unstored_detections,
@@ -189,11 +191,11 @@ class RunningLeader:
 
     @property
     def _is_leader(self) -> bool:
-        return self.election_loop.mandate() is not None
+        return self.election_loop.lease() is not None
 
-    def consider(self, view: ClusterView) -> NotRecovered:
-        reasons, mandate = self.coordinator.consider(view), self.election_loop.mandate()
-        return reasons if mandate is None else (*reasons, *self.healing.consider(view, mandate))
+    def start_recoveries_and_healing(self, view: ClusterView) -> NotRecovered:
+        reasons, lease = self.coordinator.start_due_recoveries(view), self.election_loop.lease()
+        return reasons if lease is None else (*reasons, *self.healing.start_due_healing(view, lease))
 
     def reloaded(self) -> None:
         self.publishing.masters.wake()
@@ -215,9 +217,9 @@ class RunningLeader:
 
     async def fence_deposed(self, instance: Instance) -> None:
         """Set a reachable deposed master read-only before anything else (failover rule 12)."""
-        mandate = self.election_loop.mandate()
-        if mandate is not None:
-            await self.healing.returning.answered(instance, mandate)
+        lease = self.election_loop.lease()
+        if lease is not None:
+            await self.healing.returning.answered(instance, lease)
 
     # periodic work
 
@@ -265,7 +267,7 @@ class RunningLeader:
                 await self.store.registrations.expire(utc_now())
 
     async def _watch_topology(self) -> None:
-        from actors.topology.actor import TopologyActor
+        from actors.topology.topology_actor import TopologyActor
 
         start = partial(create, TopologyActor, head_options(TOPOLOGY), self._spec)
         await self._topology_process.watch(self._links.topology, start, self.election_loop.report)

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from actors.actor_names import LEADER_LOCK
 from actors.handles import best_effort
 from actors.leader.links import LeaderLinks
-from actors.leader.running import RunningLeader
+from actors.leader.running_leader import RunningLeader
 from actors.leadership import Clock
 from actors.logs import configure_logging
 from actors.spec import Configuration, NodeSpec
@@ -118,7 +118,7 @@ class LeaderActor:
     def _require_leader(self) -> RunningLeader:
         """Return the running Leader if this node leads. Raises UnavailableError or NotLeaderError."""
         running = self._require_started()
-        if running.election_loop.mandate() is None:
+        if running.election_loop.lease() is None:
             holder = running.election.current_holder()
             raise NotLeaderError(
                 f"this node is not the leader (leader: {holder.node_id if holder else 'none'})"
@@ -127,12 +127,12 @@ class LeaderActor:
 
     # for Topology
 
-    async def consider(self, view: ClusterView) -> NotRecovered:
+    async def receive_findings(self, view: ClusterView) -> NotRecovered:
         """Start any recoveries that the cluster needs, and return why its other problems are not recovered.
 
         This call is idempotent: a recovery that is running or was refused is not started again.
         """
-        return self._started.consider(view) if self._started is not None else ()
+        return self._started.start_recoveries_and_healing(view) if self._started is not None else ()
 
     async def fence_deposed(self, instance: Instance) -> None:
         """Set a reachable deposed master read-only. See `RunningLeader.fence_deposed`."""
@@ -169,10 +169,10 @@ class LeaderActor:
     async def operate(self, request: OperationRequest, dry_run: bool) -> OperationResult:
         """Run a requested operation, or only plan it if ``dry_run`` is set. Raises RefusedError."""
         running = self._require_leader()
-        mandate = running.election_loop.mandate()
-        if mandate is None:
+        lease = running.election_loop.lease()
+        if lease is None:
             raise NotLeaderError("this node is no longer the leader")
-        operation = running.healing.operate(request, mandate, dry_run=dry_run)
+        operation = running.operations.operate(request, lease, dry_run=dry_run)
         # The operation continues even if the caller disconnects.
         work = self._operations.start(translate_store_errors(operation))
         try:

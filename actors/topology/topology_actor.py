@@ -20,7 +20,7 @@ from actors.probe import Assignment, Place, Sender
 from actors.spec import NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, retry_until_started
-from actors.topology.running import RunningTopology
+from actors.topology.running_topology import RunningTopology
 from services.changes.cluster_view import ClusterView
 from services.host.process_lock import ProcessLock
 from services.host.tls_files import read_copies
@@ -96,7 +96,7 @@ class TopologyActor:
 
     # for the Leader
 
-    async def leading(self, acts: bool) -> str:
+    async def leading(self, is_leader: bool) -> str:
         """Record whether this node is the leader, and return this actor's run id.
 
         Only the leader stores its observations. The call is made every second and doubles as a heartbeat.
@@ -104,9 +104,10 @@ class TopologyActor:
         running = self._started
         if running is not None:
             running.leader_signs.seen()
-            acts = acts and running.servers.store_sync.is_loaded  # the store may have been down at the start
-        if running is not None and running.servers.store_sync.acts != acts:
-            running.servers.store_sync.acts = acts
+            # The store may have been down at the start.
+            is_leader = is_leader and running.servers.store_sync.is_loaded
+        if running is not None and running.servers.store_sync.is_leader != is_leader:
+            running.servers.store_sync.is_leader = is_leader
             running.servers.inventory.evidence.clear_disputes()
             running.report_again()
         return self._run
@@ -120,7 +121,7 @@ class TopologyActor:
         running.servers.store_sync.clusters.promoted(cluster_id, failed, successor)
         running.servers.inventory.master_replaced(failed, successor, time.monotonic())
         running.servers.prioritise([failed, successor])
-        running.findings.forget_clusters(str(failed), str(successor))
+        running.handover.forget_clusters(str(failed), str(successor))
         running.gateways.changed()
 
     async def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
@@ -141,7 +142,7 @@ class TopologyActor:
         """Record or withdraw the evidence that no witness could connect to a master, and analyse again."""
         running = self._running
         running.servers.inventory.evidence.witnessed(master, time.monotonic(), failed=failed)
-        running.findings.remind(str(master))
+        running.handover.remind(str(master))
         running.analyse([master])
 
     async def disputed(self, master: InstanceKey, facts: tuple[str, ...]) -> None:
