@@ -206,8 +206,8 @@ class RecoveryKeys(TopologyKeys):
     SavedTransactionsDirectory: str = key(
         PATH,
         "",
-        "directory in which the leader saves a server's errant transactions before a rebuild; empty: "
-        "`saved-transactions` in `NodeDirectory`",
+        "directory in which the leader saves a server's errant transactions before a rebuild or rewind; "
+        "empty: `saved-transactions` in `NodeDirectory`",
         own=True,
     )
     PromotionIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers that are not promoted")
