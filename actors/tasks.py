@@ -15,7 +15,7 @@ import structlog
 
 from services.host.tasks import TaskSet
 
-__all__ = ["Periodic", "StartFailure", "retry_until_started", "tune_garbage_collector"]
+__all__ = ["Periodic", "StartFailure", "retry_until_started", "tune_interpreter"]
 
 _log = structlog.get_logger(__name__)
 _RESTART_SECONDS = 0.5
@@ -41,8 +41,7 @@ async def retry_until_started(start: Callable[[], Awaitable[None]], failed: Call
             failed(StartFailure(f"cannot start: {error}"))
             await asyncio.sleep(_START_RETRY_SECONDS)
         else:
-            tune_garbage_collector()
-            sys.setswitchinterval(_SWITCH_SECONDS)
+            tune_interpreter()
             return
 
 
@@ -57,8 +56,9 @@ def _inherit_raylet_oom_score() -> None:
             own.write_text(raylet.read_text())
 
 
-def tune_garbage_collector() -> None:
-    """Exclude the long-lived startup objects from garbage collection, so that it cannot delay a failover."""
+def tune_interpreter() -> None:
+    """Keep garbage collection and other threads from delaying the event loop. Call this after the start."""
+    sys.setswitchinterval(_SWITCH_SECONDS)
     gc.collect()
     gc.freeze()
     # Polls replace many long-lived objects and make few cycles. With the default thresholds, full

@@ -37,7 +37,7 @@ from actors.logs import configure_logging
 from actors.ray_nodes import kill_abandoned_raylet, ray_nodes
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
-from actors.tasks import Periodic, StartFailure, retry_until_started, tune_garbage_collector
+from actors.tasks import Periodic, StartFailure, retry_until_started, tune_interpreter
 from services.config import Settings
 from services.config.addresses import parse_listen_address
 from services.host.ports import bind_tcp, bind_unix
@@ -124,7 +124,7 @@ class Gateway:
             self._server.capture_signals = contextlib.nullcontext  # signals belong to Ray's worker
             self._server.main_loop = partial(_wait_until_stopped, self._server, self._stopping)
             agent = await self._start_agent(node, settings)
-            tune_garbage_collector()  # this method returns only when the gateway stops
+            tune_interpreter()  # this method returns only when the gateway stops
             listening.listen(_BACKLOG)
             self._state = ""
             try:

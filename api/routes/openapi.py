@@ -39,9 +39,10 @@ _PARAMETER = re.compile(r"{([a-z_]+)(?::segment)?}")
 async def openapi(call: ToCall) -> Response:
     """Return this API description in OpenAPI 3.1 format."""
     app: FastAPI = call.request.app
-    if app.openapi_schema is None:
-        app.openapi_schema = await asyncio.to_thread(document, call.api.served, call.api.url_prefix)
-    return json_reply(app.openapi_schema)
+    if not hasattr(app.state, "openapi"):  # requests that arrive meanwhile share the thread
+        building = asyncio.to_thread(document, call.api.served, call.api.url_prefix)
+        app.state.openapi = asyncio.ensure_future(building)
+    return json_reply(await asyncio.shield(app.state.openapi))
 
 
 def document(served: Served, url_prefix: str = "") -> dict[str, Any]:
