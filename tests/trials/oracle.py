@@ -94,13 +94,18 @@ def _from_servers(evidence: Evidence) -> Expectation:
         )
     direct = _survivors(evidence, MASTER)
     eligible = eligible_replicas(evidence)
+    unsafe = _refusal_if_writes_at_risk(evidence, direct) if evidence.before[MASTER].lossless else None
     if not eligible:
-        return Expectation(Duty.MAY_REFUSE, "no surviving replica is eligible")
+        is_stuck_ahead = (
+            unsafe is not None
+            and scenario.ahead in direct
+            and scenario.condition_of(scenario.ahead) in _CANNOT_HAND_OVER
+        )
+        is_foreseeable = unsafe is None or unsafe.foreseeable or not is_stuck_ahead
+        return Expectation(Duty.MAY_REFUSE, "no surviving replica is eligible", is_foreseeable)
     if all(scenario.condition_of(name) is Condition.DOWNTIMED for name in direct):
         return Expectation(Duty.MAY_REFUSE, "all surviving replicas are downtimed")
-    if evidence.before[MASTER].lossless and (unsafe := _refusal_if_writes_at_risk(evidence, direct)):
-        return unsafe
-    return _after_promotion(evidence, f"{', '.join(eligible)} can be promoted safely")
+    return unsafe or _after_promotion(evidence, f"{', '.join(eligible)} can be promoted safely")
 
 
 def _successor_is_back(evidence: Evidence) -> bool:

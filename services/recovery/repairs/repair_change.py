@@ -15,6 +15,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.operation_run import OperationRun
 from services.changes.reasons import NoRecoveryReason
 from services.changes.results import ChangeResult
+from services.host.times import utc_now
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, JournalEntry
 from services.model.topology.aliases import LOST_IN_RECOVERY
@@ -65,6 +66,11 @@ class RepairChange(RecoveryChange):
     async def confirm(self) -> Registration:
         self.finding = _current_finding(await self._poll(), self.finding)
         self._deposed = await self.context.runner.deposed_masters()
+        if self.is_automatic and self.subject in self._deposed:
+            # A replaced co-master looks like a dead intermediate master until the view shows its downtime.
+            downtimes = await self.context.runner.store.registrations.downtimes(utc_now())
+            if any(downtime.key == self.subject for downtime in downtimes):
+                raise ChangeRefusedError(f"{self.subject} has been replaced, and is downtimed")
         return Registration(
             build_analysis_entry(self.view, self.finding), self._repair.type, NOT_MASTER_RECOVERY
         )

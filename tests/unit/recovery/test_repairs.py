@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,8 +18,9 @@ from services.changes.errors import ChangeRefusedError
 from services.config import settings_for_demo
 from services.host.times import utc_now
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.model.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, TreePolicy, derive
 from services.recovery.coordinator import Coordinator
+from services.registrations.own_downtimes import begin_downtime
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
@@ -137,3 +140,21 @@ async def test_two_dead_intermediate_masters_are_repaired_one_at_a_time(store: S
     assert coordinator.runner.states.of("c1") is State.REPAIRING
     await coordinator.stop()
     assert coordinator.runner.states.of("c1") is State.WATCHED
+
+
+@pytest.mark.parametrize("is_downtimed", [True, False])
+async def test_a_replaced_co_master_is_not_repaired_before_the_view_shows_its_downtime(
+    store, tmp_path, monkeypatch, is_downtimed
+):
+    coordinator, observer = await coordinator_on(
+        store, tmp_path, RecoverIntermediateMasterClusterFilters=["*"]
+    )
+    view = view_of(master(), replica("x", **DEAD), orphan("a", "x"), orphan("b", "x"))
+    monkeypatch.setattr(observer, "fresh_view_of", AsyncMock(return_value=view))
+    monkeypatch.setattr(coordinator.runner, "deposed_masters", AsyncMock(return_value={key("x")}))
+    if is_downtimed:
+        await begin_downtime(store.registrations, key("x"), "node", LOST_IN_RECOVERY, 10)
+    assert not coordinator.start_due_recoveries(view)
+    await asyncio.wait({coordinator.runner.active("c1").task}, timeout=60)
+    assert bool(await store.recoveries.page(RecoveryFilter(), now=utc_now())) is not is_downtimed
+    await coordinator.stop()
