@@ -87,6 +87,7 @@ class ClusterIdentities:
         self._deposed: tuple[DeposedMaster, ...] = ()
         self._indexed: tuple[object, frozenset[InstanceKey]] = None, frozenset()
         self._assumed: dict[DeposedMaster, float] = {}  # deposals that are not stored, and when they expire
+        self._superseded: set[str] = set()  # the ids of the records that `_publish` last left out
         self._aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
         self._recovered_at: dict[str, float] = {}  # by cluster id; infinite until the recovery has ended
@@ -456,7 +457,12 @@ class ClusterIdentities:
             self._deposed = (*self._deposed, deposed)
             self._assumed[deposed] = time.monotonic() + _ATTACH_SECONDS
         self._inventory.promoted(successor, failed)
-        self._publish()
+        rivals = (other for other in self._inventory.identities_of(successor) if other.id != cluster_id)
+        if self._superseded or any(rivals):
+            self._publish()  # the promotion may change which of two records with one master is current
+        else:
+            own = (entry.key for entry in self._deposed if entry.cluster_id == cluster_id)
+            self._inventory.set_identity(self._identity_of(self._records[cluster_id], own))
 
     async def rename_master(self, before: InstanceKey, key: InstanceKey) -> None:
         """Update the records of a master that has been renamed. Raises StoreError."""
@@ -502,18 +508,21 @@ class ClusterIdentities:
         deposed: defaultdict[str, set[InstanceKey]] = defaultdict(set)
         for old_master in self._deposed:
             deposed[old_master.cluster_id].add(old_master.key)
-        superseded = {record.id for record in self._superseded_records()}
+        self._superseded = {record.id for record in self._superseded_records()}
         self._inventory.set_identities(
-            ClusterIdentity(
-                id=record.id,
-                master_key=record.master_key,
-                alias=record.alias,
-                current_alias=self._aliases.of(record.id),
-                domain=record.domain,
-                deposed=frozenset(deposed.get(record.id, ())),
-            )
+            self._identity_of(record, deposed.get(record.id, ()))
             for record in self._records.values()
-            if record.id not in superseded
+            if record.id not in self._superseded
+        )
+
+    def _identity_of(self, record: StoredCluster, deposed: Iterable[InstanceKey]) -> ClusterIdentity:
+        return ClusterIdentity(
+            id=record.id,
+            master_key=record.master_key,
+            alias=record.alias,
+            current_alias=self._aliases.of(record.id),
+            domain=record.domain,
+            deposed=frozenset(deposed),
         )
 
 

@@ -109,19 +109,18 @@ class ClusterRecordTracker:
         self.unsaved.pop(cluster_id, None)
         self._stale.add(cluster_id)
 
-    def identities_changed(self) -> None:
+    def identities_changed(self, cluster_ids: Iterable[str]) -> None:
         identities = self._identities()
-        for cluster_id in self.records.keys() - identities.keys():
-            self._put(cluster_id, NO_CLUSTER_RECORD)
-            del self.records[cluster_id]
-            self._pending.pop(cluster_id, None)
-            self._required_at.pop(cluster_id, None)
-            self.unsaved.pop(cluster_id, None)
-        self._stale.update(
-            identity.id
-            for identity in identities.values()
-            if self.records.get(identity.id, NO_CLUSTER_RECORD).master != identity.master_key
-        )
+        for cluster_id in cluster_ids:
+            if (identity := identities.get(cluster_id)) is not None:
+                if self.records.get(cluster_id, NO_CLUSTER_RECORD).master != identity.master_key:
+                    self._stale.add(cluster_id)
+            elif cluster_id in self.records:
+                self._put(cluster_id, NO_CLUSTER_RECORD)
+                del self.records[cluster_id]
+                self._pending.pop(cluster_id, None)
+                self._required_at.pop(cluster_id, None)
+                self.unsaved.pop(cluster_id, None)
 
     def update(self, now: float, admits: Callable[[str], bool] | None = None) -> None:
         """Update the records of the changed clusters. Those that ``admits`` rejects wait for a later call."""

@@ -57,7 +57,7 @@ class Inventory(NamedInstances):
         self._awaiting_lookup: dict[InstanceKey, bool] = {}
         self._listed = ListedReplicas(self._known, self._names)
         self._identities: dict[str, ClusterIdentity] = {}
-        self._deposed: frozenset[InstanceKey] = frozenset()
+        self._deposed: set[InstanceKey] = set()
         self.retired: frozenset[InstanceKey] = frozenset()
         self._on_probation: set[InstanceKey] = set()
         """The retired servers that were added unasked. They stay only if their first poll finds a source."""
@@ -161,6 +161,10 @@ class Inventory(NamedInstances):
     def identity(self, cluster_id: str) -> ClusterIdentity | None:
         return self._identities.get(cluster_id)
 
+    def identities_of(self, key: InstanceKey) -> list[ClusterIdentity]:
+        """Return the identities that have this server as their master or as a deposed one."""
+        return [self._identities[cluster_id] for cluster_id in self._known.topology.identities_of(key)]
+
     # updates
 
     def add(self, key: InstanceKey, now: float, *, explicit: bool = False, is_seed: bool = False) -> bool:
@@ -228,10 +232,21 @@ class Inventory(NamedInstances):
         return frozenset(map(self._names.resolve, new))
 
     def set_identities(self, identities: Iterable[ClusterIdentity]) -> None:
-        self._identities = {identity.id: identity for identity in identities}
-        self._deposed = frozenset(key for identity in self._identities.values() for key in identity.deposed)
-        self._known.topology.set_identities(self._identities.values())
-        self.cluster_records.identities_changed()
+        before, self._identities = self._identities, {identity.id: identity for identity in identities}
+        self._deposed = {key for identity in self._identities.values() for key in identity.deposed}
+        for cluster_id in before | self._identities:
+            self._known.topology.set_identity(cluster_id, self._identities.get(cluster_id))
+        self.cluster_records.identities_changed([*(self.cluster_records.records | self._identities)])
+
+    def set_identity(self, identity: ClusterIdentity) -> None:
+        """Add or replace one identity, without visiting the other clusters."""
+        before, self._identities[identity.id] = self._identities.get(identity.id), identity
+        self._known.topology.set_identity(identity.id, identity)
+        for key in before.deposed if before is not None else ():
+            if not any(key in other.deposed for other in self.identities_of(key)):
+                self._deposed.discard(key)
+        self._deposed |= identity.deposed
+        self.cluster_records.identities_changed([identity.id])
 
     def promoted(self, successor: InstanceKey, failed: InstanceKey) -> None:
         """Mark the successor as a master, overriding its last poll, which predates the promotion."""
@@ -431,7 +446,9 @@ class Inventory(NamedInstances):
         """Treat a promoted server as the master, even before its stopped replication channel is removed."""
         if instance.master_key not in self._deposed or instance.read_only:
             return instance
-        is_promoted = any(identity.master_key == instance.key for identity in self._identities.values())
+        is_promoted = any(
+            identity.master_key == instance.key for identity in self.identities_of(instance.key)
+        )
         is_stopped = instance.receiver_state is not ThreadState.RUNNING
         return as_promoted(instance, None) if is_promoted and is_stopped else instance
 

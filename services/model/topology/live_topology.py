@@ -7,8 +7,7 @@ not been polled recently. The result always equals that of `services.model.topol
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from itertools import chain
 
@@ -88,22 +87,18 @@ class LiveTopology:
         self._links.remove(key)
         self._needs_placement.add(key)
 
-    def set_identities(self, identities: Iterable[ClusterIdentity]) -> None:
-        before, self._identities = self._identities, {identity.id: identity for identity in identities}
-        changed = [
-            identity
-            for old, new in ((before, self._identities), (self._identities, before))
-            for identity in old.values()
-            if new.get(identity.id) != identity
-        ]
-        if not changed:
+    def set_identity(self, cluster_id: str, identity: ClusterIdentity | None) -> None:
+        """Add or replace the identity of a cluster, or remove it if ``identity`` is None."""
+        before = self._identities.pop(cluster_id, None)
+        if identity is not None:
+            self._identities[cluster_id] = identity
+        if identity == before:
             return
-        ids_by_key: defaultdict[InstanceKey, set[str]] = defaultdict(set)
-        for identity in self._identities.values():
-            for key in _master_keys(identity):
-                ids_by_key[key].add(identity.id)
-        self._identities_of = {key: frozenset(ids) for key, ids in ids_by_key.items()}
-        for key in chain.from_iterable(map(_master_keys, changed)):
+        keys = _master_keys(identity)
+        for key in _master_keys(before) | keys:
+            ids = self._identities_of.pop(key, frozenset()) - {cluster_id}
+            if ids := ids | {cluster_id} if key in keys else ids:
+                self._identities_of[key] = ids
             self._needs_placement.update({key, *self._links.replicas_of(key)})
 
     # queries
@@ -258,5 +253,5 @@ class _PlacementChanges:
     """The names of all recomputed clusters, and of others that gained or lost an alias as a result."""
 
 
-def _master_keys(identity: ClusterIdentity) -> Iterable[InstanceKey]:
-    return identity.master_key, *identity.deposed
+def _master_keys(identity: ClusterIdentity | None) -> Set[InstanceKey]:
+    return set() if identity is None else {identity.master_key, *identity.deposed}

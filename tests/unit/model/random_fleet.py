@@ -164,8 +164,10 @@ class RandomFleet:
             self.change_identities([*others, *([replace(chosen, deposed=deposed)] if self.now % 3 else [])])
 
     def change_identities(self, identities: list[ClusterIdentity]) -> None:
+        removed = dict.fromkeys(identity.id for identity in self.identities)
         self.identities = identities
-        self.live.set_identities(identities)
+        for cluster_id, identity in (removed | {identity.id: identity for identity in identities}).items():
+            self.live.set_identity(cluster_id, identity)
 
     def register(self) -> None:
         if server := self.random_server():

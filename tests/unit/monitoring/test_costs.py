@@ -9,8 +9,13 @@ from typing import Any
 
 import pytest
 
+from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Observation
-from tests.support.mysql.many_servers import PER_CLUSTER, ManyServers
+from services.monitoring.cluster_identities import StoredClusters
+from services.monitoring.store_sync import StoreSync
+from services.store.clusters import StoredCluster
+from services.store.store import Store
+from tests.support.mysql.many_servers import PER_CLUSTER, ManyServers, cluster_keys
 
 FEW, MANY = 10, 60
 """Numbers of clusters."""
@@ -73,3 +78,22 @@ def test_a_change_costs_the_same_among_many_servers(
 
     few, many = calls(ManyServers(FEW)), calls(ManyServers(MANY))
     assert many < 1.5 * few, f"{few} calls with {FEW} clusters, {many} with {MANY}"
+
+
+async def test_a_promotion_costs_the_same_among_many_clusters(tmp_path):
+    store = await Store.open(tmp_path / "orchestray.db")
+
+    def calls(clusters):
+        fleet = ManyServers(clusters)
+        records = tuple(StoredCluster(id=f"c{n}", master_key=cluster_keys(n)[0]) for n in range(clusters))
+        identities = StoreSync(store, fleet.inventory, lambda *_: None).clusters
+        identities.take_over(StoredClusters(records, (), 0), report=False)
+        old, new, *_ = cluster_keys(0)
+        number = count_calls(lambda: identities.promoted("c0", old, new))
+        assert fleet.inventory.identity("c0") == ClusterIdentity(id="c0", master_key=new, deposed={old})
+        return number
+
+    try:
+        assert calls(MANY) <= calls(FEW) * 1.1
+    finally:
+        await store.close()
