@@ -248,7 +248,7 @@ async def test_connections_are_kept_no_longer_than_their_lifetime(
     kept: set[tuple[int, int]] = set()
 
     def has_reconnected_twice() -> bool:
-        of_polls, of_queries = watcher._server, watcher._classifier._connection
+        of_polls, of_queries = watcher._checks.server, watcher._checks.classifier._connection
         if of_polls is not None and of_queries is not None:
             kept.add((of_polls.connection.thread_id, of_queries.thread_id))
         return all(len({pair[which] for pair in kept}) >= 3 for which in (0, 1))

@@ -25,7 +25,7 @@ async def test_a_hanging_poll_is_reported_as_a_failed_check(
     watcher.start()
     try:
         await wait_until_async(lambda: seen)
-        polled = watcher._server
+        polled = watcher._checks.server
         assert polled is not None
         polled._queries = (PollQuery(Topic.VARIABLES, "DO SLEEP(4)", is_vital=True),)
         await wait_until_async(lambda: seen[-1].outcome is CheckOutcome.FAILED, 3, lambda: seen[-1])
@@ -96,11 +96,11 @@ async def test_a_connection_that_is_closed_during_a_burst_is_noticed_at_once(
     watcher.start()
     try:
         await wait_until_async(lambda: seen)
-        polled = watcher._server
+        polled = watcher._checks.server
         (rows,) = await polled.connection.query("SELECT CONNECTION_ID() AS id", timeout=20)
         watcher.check_now(burst=True)
         await wait_until_async(lambda: len(watcher._burst) == 1)  # it is in the first long pause
         mariadb_server.execute(f"KILL {rows[0]['id']}")
-        await wait_until_async(lambda: watcher._server not in (None, polled), 10)
+        await wait_until_async(lambda: watcher._checks.server not in (None, polled), 10)
     finally:
         await watcher.stop()

@@ -218,7 +218,7 @@ async def test_a_killed_server_is_noticed_at_once_and_polled_again_after_a_resta
     login = Login(server.user, server.password)
     watched = watchers.watch(server.key, login, WatchPolicy(poll=60.0, dead_factor=1.0))
     await watched.first(CheckOutcome.OK)
-    await wait_until_async(lambda: watched.watcher._server is not None)
+    await wait_until_async(lambda: watched.watcher._checks.server is not None)
     killed_at = time.monotonic()
     server.signal_kill()
     await watched.first(CheckOutcome.REFUSED, CheckOutcome.LOST, timeout=2)
@@ -269,7 +269,7 @@ async def test_a_slow_poll_is_reported_as_stalled_not_silent(
         policy = WatchPolicy(poll=0.1, heartbeat=0.1, connect_timeout=0.5, read_timeout=0.6)
         watched = watchers.watch(proxy.key, login, policy)
         await watched.first(CheckOutcome.OK)
-        polled = watched.watcher._server
+        polled = watched.watcher._checks.server
         assert polled is not None
         polled._queries = (PollQuery(Topic.VARIABLES, "DO SLEEP(3)", is_vital=True),)
         watched.seen.clear()
