@@ -20,11 +20,9 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError
 from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.poll_queries import Topic
-from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.recovery_harness import RecoveryHarness
-from tests.support.folders import remove_folders_of_killed_runs
-from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.mysql.servers import Stage, StandaloneServer, mariadb_or_skip
 from tests.unit.mysql.recorded import recorded_results
 
 VERSIONS = ("10.5", "11.8")
@@ -32,17 +30,9 @@ _MASTER = "CHANGE MASTER TO MASTER_HOST='127.0.0.2', MASTER_PORT=3307, MASTER_US
 _UNKNOWN_VALUE = 1231
 
 
-def server_binary(version: str) -> Mysqld:
-    path = cache_directory() / f"mariadb-{version}" / "bin" / "mariadbd"
-    if not path.exists():
-        pytest.skip(f"there is no MariaDB {version}: scripts/install-mariadb {version}")
-    remove_folders_of_killed_runs()
-    return find_mariadbd(version)
-
-
 @pytest.fixture(scope="module", params=VERSIONS)
 def server(request: pytest.FixtureRequest) -> Iterator[StandaloneServer]:
-    stage = Stage(server_binary(request.param))
+    stage = Stage(mariadb_or_skip(request.param))
     try:
         yield stage.server({"log-bin": "binlog"})
     finally:
@@ -176,7 +166,7 @@ def test_the_read_only_statements_of_mariadb_12_work_on_an_enum_variable(server:
 @pytest.mark.long
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_a_master_that_dies_is_replaced(version: str) -> None:
-    stage = Stage(server_binary(version))
+    stage = Stage(mariadb_or_skip(version))
     try:
         harness = RecoveryHarness(stage.topology(TopologySpec(replicas=2, semi_sync="lossless")))
         harness.create_table()

@@ -22,6 +22,9 @@ from services.mysql.poll import HELLO, PolledServer
 from services.mysql.quiet_polls import QuietPolls
 from services.mysql.text_protocol import ReplyReader
 from services.policies.polling import inventory_policy
+from services.sandbox.binaries import find_mysqld
+from services.sandbox.topology import TopologySpec
+from tests.support.mysql.servers import Stage, mariadb_or_skip
 from tests.support.waiting import wait_until_async
 
 CONFIGURATION = from_mapping({"BackendDB": "sqlite", "SQLite3DataFile": "unused"})
@@ -235,10 +238,27 @@ class Replay:
         ]
 
 
+OTHER_VERSIONS = ("mysql-5.7", "mysql-8.0", "mysql-8.4", "mariadb-10.5", "mariadb-11.8")
+
+
+@pytest.fixture(
+    params=["mysql", "mariadb", *(pytest.param(name, marks=pytest.mark.long) for name in OTHER_VERSIONS)]
+)
+def topology(request):
+    flavour, _, version = request.param.partition("-")
+    if version:
+        binary = find_mysqld(version) if flavour == "mysql" else mariadb_or_skip(version)
+    else:
+        binary = request.getfixturevalue(f"{flavour}d")
+    stage = Stage(binary)
+    request.addfinalizer(stage.clear)
+    return stage.topology(TopologySpec(replicas=1, semi_sync="lossless"))
+
+
 @pytest.fixture
-async def paths(make_each_topology):
+async def paths(topology):
     paths = Paths()
-    await paths.connect(make_each_topology(replicas=1, semi_sync="lossless"))
+    await paths.connect(topology)
     yield paths
     for polled in paths.quiet.servers.values():
         await polled.connection.close()

@@ -1,17 +1,22 @@
 """A watcher of a quiet server keeps its intervals, and notices changes and failures as soon as any other."""
 
-import asyncio
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import replace
 
 import pytest
 
 from services.model.instance import CheckOutcome
 from services.mysql.connection import Login
+from services.mysql.login import TlsFiles
 from services.mysql.pacer import Pacer, Turn
 from services.mysql.progress_reader import ProgressReader
 from services.mysql.reply_pattern import ReplyPattern
 from services.mysql.watcher import Watcher, WatchPolicy
+from services.sandbox.topology import TopologySpec
+from tests.support.hosts.certificates import Authority
+from tests.support.hosts.distant_hosts import distant_namespaces
+from tests.support.hosts.namespaces import why_no_namespaces
+from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.waiting import wait_until_async
 
 POLICY = WatchPolicy(poll=0.05, heartbeat=20.0, connect_timeout=20.0, read_timeout=20.0)
@@ -35,9 +40,9 @@ class Watched:
 
 
 @asynccontextmanager
-async def watching(topology, key, policy=POLICY, pacer=None):
+async def watching(topology, key, policy=POLICY, pacer=None, tls=None):
     account = topology.accounts.orchestray
-    watched = Watched(key, Login(account.user, account.password), policy, pacer)
+    watched = Watched(key, Login(account.user, account.password, tls), policy, pacer)
     watched.watcher.start()
     try:
         await watched.more_quiet_polls()
@@ -93,18 +98,48 @@ async def test_heartbeats_of_a_quiet_master_notice_a_change_of_semi_sync_and_a_h
         await watched.watcher.stop()
 
 
-async def test_a_quiet_watch_waits_for_the_pacer(make_mariadb_topology):
+async def test_a_quiet_watch_waits_for_the_pacer(make_mariadb_topology, monkeypatch):
+    monkeypatch.setattr(WatchPolicy, "longest_turn", 600.0)
     topology, pacer = make_mariadb_topology(replicas=1), Pacer()
     pacer.set_demand(1, POLICY.poll)
-    async with watching(topology, topology.replicas[0].key, pacer=pacer) as watched:
-        pacer.hold(0.0)
+    key = topology.replicas[0].key
+    async with watching(topology, key, pacer=pacer) as watched, watching(topology, key) as unpaced:
         pacer.adjust(1.0, 1.0)
-        await asyncio.sleep(4 * POLICY.poll)
+        await wait_until_async(lambda: pacer._turns, 20, "a place in the queue")
         polls = len(watched.quiet) + len(watched.full)
-        await asyncio.sleep(4 * POLICY.poll)
-        assert len(watched.quiet) + len(watched.full) <= polls + 1, "only after its longest turn"
+        await unpaced.more_quiet_polls(5)
+        assert len(watched.quiet) + len(watched.full) == polls
         pacer.release(1.0)
-        await watched.more_quiet_polls(1)
+        await wait_until_async(lambda: len(watched.quiet) + len(watched.full) > polls, 20, "a poll")
+
+
+@pytest.mark.long
+@pytest.mark.alone
+async def test_a_distant_master_is_quiet_over_tls_until_it_changes_or_dies(server_binary, tmp_path):
+    if reason := why_no_namespaces():
+        pytest.skip(reason)
+    with ExitStack() as cleanups:
+        node, site = cleanups.enter_context(distant_namespaces(2, round_trip=0.05))
+        files = Authority(tmp_path).files(site.address)
+        options = {"ssl-cert": str(files.certificate), "ssl-key": str(files.key)}
+        spec = TopologySpec(replicas=1, semi_sync="lossless", options=options)
+        topology = HostedTopology(server_binary, spec, cleanups, master=site, replicas=site).start()
+        master, tls = topology.master, TlsFiles(ca=str(files.authority))
+        master.execute(f"ALTER USER {topology.accounts.orchestray.user} REQUIRE SSL")
+        cleanups.enter_context(node.inside())
+        async with watching(topology, master.key, WatchPolicy(poll=1.0), tls=tls) as watched:
+            assert watched.full[-1].instance.is_distant
+            before, reports = watched.quiet[-1].progress, len(watched.full)
+            master.execute("CREATE DATABASE moving")
+            await watched.more_quiet_polls()
+            assert watched.quiet[-1].progress.self_coordinates > before.self_coordinates
+            assert len(watched.full) <= reports + 1
+            master.execute("SET GLOBAL read_only = 1")
+            await watched.report(lambda seen: seen.instance.read_only)
+            await watched.more_quiet_polls(1)
+            assert {seen.outcome for seen in watched.full} == {CheckOutcome.OK}
+            master.kill()
+            await watched.report(lambda seen: seen.outcome is CheckOutcome.REFUSED)
 
 
 async def test_a_replica_is_still_watched_after_a_short_hang(make_mariadb_topology):
@@ -124,7 +159,8 @@ async def test_a_replica_is_still_watched_after_a_short_hang(make_mariadb_topolo
 async def test_a_master_keeps_its_turn_while_the_watcher_continues_its_pings(
     make_mariadb_topology, monkeypatch
 ):
-    monkeypatch.setattr(ReplyPattern, "read", lambda *_: None)  # so the watcher continues every command
+    replies = []  # none of them matches, so the watcher continues every command
+    monkeypatch.setattr(ReplyPattern, "read", lambda _, reply: replies.append(reply))
     topology, pacer, turns = make_mariadb_topology(replicas=1), Pacer(), []
     account = topology.accounts.orchestray
     policy = replace(POLICY, poll=0.5, urgent_ping_timeout=0.4)
@@ -138,7 +174,8 @@ async def test_a_master_keeps_its_turn_while_the_watcher_continues_its_pings(
     watched.watcher.start()
     try:
         await wait_until_async(lambda: len(turns) > 3, 30, "a turn")
-        await asyncio.sleep(1.0)  # five pings
+        replies.clear()
+        await wait_until_async(lambda: len(replies) >= 5, 30, "five pings")
         assert len(turns) == 4
         reports = len(watched.full)
         turns[-1].wake()

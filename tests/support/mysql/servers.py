@@ -10,18 +10,17 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pymysql
+import pytest
 from pymysql.cursors import DictCursor
 
 from services.sandbox.accounts import Account
-from services.sandbox.binaries import Mysqld
+from services.sandbox.binaries import Mysqld, cache_directory, find_mariadbd
 from services.sandbox.server import MySQLServer, Options
 from services.sandbox.template import copy_template
 from services.sandbox.topology import MySQLTopology, TopologySpec
-from tests.support.folders import (
-    server_directory,
-)
+from tests.support.folders import remove_folders_of_killed_runs, server_directory
 
-__all__ = ["Stage", "StandaloneServer", "connect"]
+__all__ = ["Stage", "StandaloneServer", "connect", "mariadb_or_skip"]
 
 
 class Stage:
@@ -105,3 +104,12 @@ class StandaloneServer(MySQLServer):
         """Kill the server and remove its folder."""
         self.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
+
+
+def mariadb_or_skip(version: str) -> Mysqld:
+    """Return a MariaDB version that ``scripts/install-mariadb`` has unpacked."""
+    path = cache_directory() / f"mariadb-{version}" / "bin" / "mariadbd"
+    if not path.exists():
+        pytest.skip(f"there is no MariaDB {version}: scripts/install-mariadb {version}")
+    remove_folders_of_killed_runs()
+    return find_mariadbd(version)
