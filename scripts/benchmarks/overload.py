@@ -1,6 +1,9 @@
 """Measure failovers in a large fleet, in a mass failure and with too little CPU: ``scripts/bench overload``.
 
 The fleet is that of ``scripts/bench fleet``. Every target is a ratio within one run.
+
+``--against`` compares the detection of a mass failure, or with ``--cores`` the time between polls. It has no
+failovers, because an overloaded older node may never complete them.
 """
 
 from __future__ import annotations
@@ -16,13 +19,13 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 
 from scripts.benchmarks.api_requests import read_for
-from scripts.benchmarks.comparison import nodes_from
+from scripts.benchmarks.comparison import Figures, parse_arguments, run_or_compare
 from scripts.benchmarks.cpu_limit import limited_to
 from scripts.benchmarks.failover import one_failover
 from scripts.benchmarks.fleet import real_clusters
@@ -74,7 +77,8 @@ class _Site:
         return ticks[_NODE] / TICKS / (ended - began), each, sum(use.pss for use in after.values())
 
     def pauses(self, seconds: float) -> tuple[float, float]:
-        """Return the median and the longest time between a server's polls."""
+        """Return the median and the longest time between a server's polls, once the pace has settled."""
+        time.sleep(3 * _POLL_SECONDS)
         began = time.monotonic()
         time.sleep(seconds)
         polls = self.fleet.polls()
@@ -152,7 +156,7 @@ class _Benchmark:
         self.is_good = True
 
     @contextmanager
-    def _site(self, servers: int, real: int, checkout: Path | None = None) -> Iterator[_Site]:
+    def _site(self, servers: int, real: int) -> Iterator[_Site]:
         with ExitStack() as cleanups:
             folder = Path(cleanups.enter_context(tempfile.TemporaryDirectory(prefix="oo-", dir="/tmp")))
             fleet = cleanups.enter_context(Fleet(self._templates, servers, _PER_CLUSTER, 1))
@@ -165,13 +169,10 @@ class _Benchmark:
                 "RecoverMasterClusterFilters": [r"^127\.0\.0\.1:"],  # responders cannot be changed
             }
             began = time.perf_counter()
-            with nodes_from(checkout) if checkout else nullcontext():
-                service = Service(folder, settings)
+            service = Service(folder, settings)
             cleanups.callback(service.stop)
             polled = wait_for("a poll of each server", lambda: not fleet.unpolled(), 0.2, _KNOWN_SECONDS)
-            self._row(
-                f"{servers} servers, {checkout or 'this checkout'}: all polled after, s", polled - began
-            )
+            self._row(f"{servers} servers: all polled after, s", polled - began)
             time.sleep(3 + servers / 250)  # it is still storing the new servers
             try:
                 yield _Site(fleet, clusters, service)
@@ -191,28 +192,31 @@ class _Benchmark:
         arguments, clusters = self._arguments, self._arguments.real
         with self._site(_SMALL, clusters) as site:
             self._row("    failover, s", small := site.failovers(clusters))
-        other_costs, other_ms = self._of_other_checkout() if arguments.against else ({}, {})
-        cores = arguments.cores or self._with_full_cpu(small, other_costs, other_ms) * arguments.share
-        if cores:
+        if cores := arguments.cores or self._with_full_cpu(small) * arguments.share:
             self._with_limit(small, cores)
 
-    def _of_other_checkout(self) -> tuple[Mapping[str, float], Mapping[str, float]]:
-        """Measure CPU and replies without failovers, which an overloaded older node may never complete."""
-        with self._site(self._arguments.servers, 0, self._arguments.against) as site:
-            cores, each, memory = site.costs(self._arguments.seconds)
-            self._row("    CPU at rest, cores", cores)
-            self._row("    memory, MiB", memory)
-            return each, site.storm().reply_ms
+    def compared_figures(self) -> Figures:
+        arguments = self._arguments
+        with self._site(arguments.servers, 0) as site:
+            if arguments.cores:
+                with limited_to(arguments.cores, site.service.pid):
+                    median, longest = site.pauses(arguments.seconds)
+                return {"median time between polls, s": [median], "longest time without a poll, s": [longest]}
+            storm = site.storm()
+            return {
+                "until all dead masters are detected, s": [storm.masters_seconds],
+                **{f"p99 of {name}, ms": [late] for name, late in storm.reply_ms.items()},
+                "healthy servers called dead or unreachable": [site.false_alarms()],
+            }
 
-    def _with_full_cpu(self, small: float, costs: Mapping[str, float], ms: Mapping[str, float]) -> float:
+    def _with_full_cpu(self, small: float) -> float:
         """Return the cores that the fleet needs."""
         arguments = self._arguments
         with self._site(arguments.servers, arguments.real + len(_FAILOVERS_IN_A_STORM)) as site:
             cores, each, memory = site.costs(arguments.seconds)
             self._row("    CPU at rest, cores", cores)
             for kind, cost in sorted(each.items()):
-                target = {_NODE: 1 / 2, "Topology": 1 / 3}.get(kind, 0.0)
-                self._row(f"    ms per poll: {kind}", cost, costs.get(kind, 0.0) if target else 0.0, target)
+                self._row(f"    ms per poll: {kind}", cost)
             self._row("    memory, MiB", memory)
             if arguments.profile:
                 actors = {
@@ -222,18 +226,14 @@ class _Benchmark:
             self._row("    failover, s", site.failovers(arguments.real), small, 1.5)
             storm = self._storm(site, small)
             for name, late in storm.reply_ms.items():
-                self._row(f"        p99 of {name}, ms", late, ms.get(name, 0.0), 0.5)
+                self._row(f"        p99 of {name}, ms", late)
             return cores
 
     def _with_limit(self, small: float, cores: float) -> None:
         arguments = self._arguments
         real = arguments.real + len(_FAILOVERS_IN_A_STORM)
-        with (
-            self._site(arguments.servers, real, arguments.checkout) as site,
-            limited_to(cores, site.service.pid),
-        ):
+        with self._site(arguments.servers, real) as site, limited_to(cores, site.service.pid):
             self._row("    limited to, cores", cores)
-            time.sleep(3 * _POLL_SECONDS)
             median, longest = site.pauses(arguments.seconds)
             self._row("    longest time without a poll, s", longest, median, 3.0)
             self._row("    failover, s", site.failovers(arguments.real), small, 4.0)
@@ -259,13 +259,11 @@ def main() -> None:
         help="of the CPU that the fleet needs, as the limit (0.5; 0: none)",
     )
     add("--cores", type=float, default=0.0, help="measure only with this limit")
-    add("--checkout", type=Path, metavar="FOLDER", help="whose node runs with the limit (this one)")
-    add("--against", type=Path, metavar="FOLDER", help="compare CPU and replies with this checkout's node")
     add("--real", type=int, default=2, metavar="N", help="real clusters, of two failovers each (2)")
     add("--seconds", type=int, default=60, help="of measuring; some queries run once a minute (60)")
     add("--profile", type=Path, metavar="FOLDER", help="profile the actors at rest, into this folder")
     add("--logs", type=Path, metavar="FOLDER", help="keep the nodes' logs")
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("bench: terminated"))  # so that cleanups run
     accounts, templates = Accounts.random(), dict[tuple[str, str], Template]()
     with ExitStack() as cleanups:
@@ -275,7 +273,10 @@ def main() -> None:
             cleanups.callback(topology.stop)
             templates |= found
         benchmark = _Benchmark(arguments, templates, accounts)
-        benchmark.run()
+        if arguments.against:
+            run_or_compare(arguments, benchmark.compared_figures)
+        else:
+            benchmark.run()
     sys.exit(0 if benchmark.is_good else 1)
 
 

@@ -2,7 +2,7 @@
 
 The benchmark reports the wall time and CPU time from the start of ``orchestray serve`` until ``lb-check``
 succeeds, and until all servers have been polled. It then reports the idle node's CPU time, and its memory
-(proportional set size) by kind of process.
+(proportional set size) by kind of process. ``--seconds 0`` leaves that out.
 """
 
 from __future__ import annotations
@@ -43,13 +43,15 @@ def main() -> None:
 
 
 def _run(topologies: list[MySQLTopology], folder: Path, arguments: argparse.Namespace) -> Figures:
-    rounds = []
+    rounds, resting = [], dict[str, list[float]]()
     for number in range(1, arguments.rounds + 1):
-        rests = number == arguments.rounds and not arguments.against
-        with _busy(arguments.busy):
-            rounds.append(_start(topologies, Path(tempfile.mkdtemp(dir=folder)), arguments, rests=rests))
-        print(f"round {number}: " + ", ".join(f"{value:.2f}" for value in rounds[-1]), flush=True)
-    return _report(rounds)
+        with ExitStack() as cleanups, _busy(arguments.busy):
+            service, times = _start(topologies, Path(tempfile.mkdtemp(dir=folder)), arguments, cleanups)
+            if number == arguments.rounds and arguments.seconds:
+                resting = _report_rest(service, arguments.seconds)
+        rounds.append(times)
+        print(f"round {number}: " + ", ".join(f"{value:.2f}" for value in times), flush=True)
+    return {**_report(rounds), **resting}
 
 
 def _topologies(arguments: argparse.Namespace, folder: Path, cleanups: ExitStack) -> Iterator[MySQLTopology]:
@@ -75,9 +77,9 @@ def _busy(loops: int) -> Iterator[None]:
 
 
 def _start(
-    topologies: list[MySQLTopology], folder: Path, arguments: argparse.Namespace, *, rests: bool
-) -> tuple[float, float, float, float]:
-    """Return the wall and CPU seconds until the node is reachable, and until it has polled all servers."""
+    topologies: list[MySQLTopology], folder: Path, arguments: argparse.Namespace, cleanups: ExitStack
+) -> tuple[Service, tuple[float, float, float, float]]:
+    """Return a new node, and the wall and CPU seconds until it is reachable, and has polled all servers."""
     account = topologies[0].accounts.orchestray
     number = len(topologies) * (arguments.replicas + 1)
     began = time.perf_counter()
@@ -90,15 +92,10 @@ def _start(
             "ProbeActorsMax": arguments.actors,
         },
     )
-    try:
-        reachable, used = time.perf_counter() - began, cpu_seconds(service.pid)
-        seen = wait_for(f"{number} servers", lambda: _polled(service) == number) - began
-        used_then = cpu_seconds(service.pid)
-        if rests:
-            _report_rest(service, arguments.seconds)
-    finally:
-        service.stop()
-    return reachable, used, seen, used_then
+    cleanups.callback(service.stop)
+    reachable, used = time.perf_counter() - began, cpu_seconds(service.pid)
+    seen = wait_for(f"{number} servers", lambda: _polled(service) == number) - began
+    return service, (reachable, used, seen, cpu_seconds(service.pid))
 
 
 def _polled(service: Service) -> int:
@@ -107,15 +104,17 @@ def _polled(service: Service) -> int:
     return sum(instance["IsLastCheckValid"] for instance in known)
 
 
-def _report_rest(service: Service, seconds: int) -> None:
+def _report_rest(service: Service, seconds: int) -> dict[str, list[float]]:
     time.sleep(_SETTLE_SECONDS)
     began, used = time.perf_counter(), cpu_seconds(service.pid)
     time.sleep(seconds)
     used = (cpu_seconds(service.pid) - used) / (time.perf_counter() - began)
     memory = memory_by_kind(service.pid)
-    print(f"\nat rest: {100 * used:.1f} % of a core, {sum(map(sum, memory.values())):.0f} MiB")
+    total = sum(map(sum, memory.values()))
+    print(f"\nat rest: {100 * used:.1f} % of a core, {total:.0f} MiB")
     for kind, sizes in sorted(memory.items()):
         print(f"  {kind:<28}{len(sizes):>3} × {statistics.median(sizes):.0f} MiB")
+    return {"at rest: % of a core": [100 * used], "at rest: MiB": [total]}
 
 
 def _report(rounds: list[tuple[float, float, float, float]]) -> Figures:
