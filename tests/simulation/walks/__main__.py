@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 import time
 from collections import Counter
@@ -49,12 +50,14 @@ def _run_series(series: Sequence[FrozenWalk]) -> list[_Result]:
 def _run_all(all_series: Iterable[Sequence[FrozenWalk]], jobs: int, violations: Path | None) -> int:
     began, failures, counts = time.monotonic(), 0, Counter[str]()
     walks, violated = Counter[int](), Counter[int]()
-    with Pool(jobs) as pool:
+    with Pool(jobs, gc.set_threshold, (50_000,)) as pool:  # fewer collections save a tenth of the time
         for result in (entry for results in pool.imap(_run_series, all_series) for entry in results):
             tier = tier_of(result.frozen.walk)
             counts += result.counts
             walks[tier] += 1
             failures += result.is_failure
+            if walks.total() % 1000 == 0:
+                print(f"{walks.total()} walks after {time.monotonic() - began:.0f} s", flush=True)
             if result.violation:
                 violated[tier] += 1
                 label = "FAIL" if result.is_failure else "counted"
