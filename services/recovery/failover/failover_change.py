@@ -91,11 +91,12 @@ class Failover(RecoveryChange):
                 raise ChangeRefusedError(
                     f"no failure quorum for {self.subject}: {'; '.join(agreement.facts)}"
                 )
-            self.context.detections.report(self.view, self.finding, skip_hooks=self.skips_hooks)
             waited = f"confirmed by a majority of the raft members in {time.monotonic() - began:.3f} s"
             self.finding = replace(self.finding, reasons=(*self.finding.reasons, waited, *agreement.facts))
         if self.finding.recovery is RecoveryKind.LOST_DATA:
             await self._confirm_lost_data()
+        # The failover may end the finding before that has lasted long enough to be registered.
+        self.context.detections.report(self.view, self.finding, skip_hooks=self.skips_hooks)
         self._start_stray_poll()
         return Registration(
             build_analysis_entry(self.view, self.finding), MASTER_RECOVERY, "MasterRecoveryGTID"

@@ -28,6 +28,7 @@ from services.recovery.recovery_change import RecoveryChange, RecoveryContext, R
 from services.recovery.repairs.kinds import REPAIR_TYPES, REPAIRS, Repair, plan_repair, replaces_master
 from services.recovery.start_queue import Urgency
 from services.registrations.own_downtimes import begin_downtime
+from services.store.errors import StoreError
 
 __all__ = [
     "MASTER_FIRST",
@@ -67,13 +68,19 @@ class RepairChange(RecoveryChange):
         self.finding = _current_finding(await self._poll(), self.finding)
         self._deposed = await self.context.runner.deposed_masters()
         if self.is_automatic and self.subject in self._deposed:
-            # A replaced co-master looks like a dead intermediate master until the view shows its downtime.
-            downtimes = await self.context.runner.store.registrations.downtimes(utc_now())
-            if any(downtime.key == self.subject for downtime in downtimes):
-                raise ChangeRefusedError(f"{self.subject} has been replaced, and is downtimed")
+            await self._refuse_if_downtimed()
         return Registration(
             build_analysis_entry(self.view, self.finding), self._repair.type, NOT_MASTER_RECOVERY
         )
+
+    async def _refuse_if_downtimed(self) -> None:
+        """A replaced co-master looks like a dead intermediate master until the view shows its downtime."""
+        try:
+            downtimes = await self.context.runner.store.registrations.downtimes(utc_now())
+        except StoreError as error:
+            raise ChangeRefusedError(f"nothing was done: {error}") from None
+        if any(downtime.key == self.subject for downtime in downtimes):
+            raise ChangeRefusedError(f"{self.subject} has been replaced, and is downtimed")
 
     async def refresh(self, run: ChangeRun, hook_seconds: float) -> None:
         if not self.finding.last_check_valid:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from services.sandbox.topology import TopologySpec
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
+from tests.support.changes.healing import SelfHealingCluster
+from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 
@@ -79,3 +84,29 @@ def test_hooks_of_a_real_node_are_logged_and_inherit_no_secrets_files_or_signal_
     node.wait_for_log(r"hook +.*PostFailoverProcesses 2 of 2: exit code 9")
     node.wait_for_log(r"hook +.*OnFailureDetectionProcesses 1 of 1 ended in .*exit code 0")
     assert account.password not in node.log_text
+
+
+@pytest.mark.long
+def test_a_co_master_that_is_replaced_within_a_second_is_reported_as_detected(server_binary, tmp_path):
+    noted = tmp_path / "noted"
+    with (
+        running_topology(server_binary, TopologySpec(replicas=2, semi_sync=None)) as topology,
+        ExitStack() as cleanups,
+    ):
+        asyncio.run(Moves.fresh(topology)("make-co-master b"))
+        cluster = SelfHealingCluster(topology, cleanups)
+        cluster.start_node(
+            DurabilityPolicy="unmanaged",
+            RejoinPolicy="auto",
+            RebuildProcesses=[],
+            RecoverIntermediateMasterClusterFilters=["*"],
+            OnFailureDetectionProcesses=[f"echo {{failureType}} >>{noted}"],
+        )
+        cluster.until(lambda: cluster.rehearsal(topology.master)["SuccessorKey"]["Port"])
+        cluster.write()
+        topology.master.kill()
+        cluster.wait_for_write()
+        detections = cluster.until(lambda: cluster.node.api("audit-failure-detection"))
+        (code,) = cluster.until(lambda: noted.exists() and noted.read_text().split())
+        assert code.startswith("DeadCoMaster")
+        assert [detection["AnalysisEntry"]["Analysis"] for detection in detections] == [code]
