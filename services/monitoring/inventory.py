@@ -240,7 +240,8 @@ class Inventory(NamedInstances):
 
     def set_identity(self, identity: ClusterIdentity) -> None:
         """Add or replace one identity, without visiting the other clusters."""
-        before, self._identities[identity.id] = self._identities.get(identity.id), identity
+        before = self._identities.get(identity.id)
+        self._identities[identity.id] = identity
         self._known.topology.set_identity(identity.id, identity)
         for key in before.deposed if before is not None else ():
             if not any(key in other.deposed for other in self.identities_of(key)):

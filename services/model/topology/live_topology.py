@@ -97,7 +97,9 @@ class LiveTopology:
         keys = _master_keys(identity)
         for key in _master_keys(before) | keys:
             ids = self._identities_of.pop(key, frozenset()) - {cluster_id}
-            if ids := ids | {cluster_id} if key in keys else ids:
+            if key in keys:
+                ids |= {cluster_id}
+            if ids:
                 self._identities_of[key] = ids
             self._needs_placement.update({key, *self._links.replicas_of(key)})
 
