@@ -151,8 +151,7 @@ def _check_new_writes(
         new = new - parse_gtids_for(master, member.baseline.extra_gtids) - transactions_on(server, master)
     for author in known.values() if new else ():
         entry = record.member(author.key) or Member(key=author.key)
-        recorded = with_fields(author, {"server_uuid": entry.baseline.server_uuid})  # a restore changes it
-        written = authored_by(author, new) | authored_by(recorded, new)
+        written = _written_by(author, entry, new)
         if (
             not written
             or entry.role is Role.GROUP_MEMBER
@@ -172,6 +171,17 @@ def _check_new_writes(
         if (root is not None and not is_loading) or is_promoted or not is_errant:
             return _new_writes_objection(reason, holder, (author, written), root, master)
     return None
+
+
+def _written_by(author: Instance, member: Member, transactions: TransactionSet) -> TransactionSet:
+    """Return the transactions that a server wrote, also under the server_uuid that it had before a restore.
+
+    If the restore has moved it here from a cluster of its own, only that cluster's record has the old uuid.
+    """
+    written = authored_by(author, transactions)
+    for entry in filter(None, (member, author.cluster_record.member(author.key))):
+        written |= authored_by(with_fields(author, {"server_uuid": entry.baseline.server_uuid}), transactions)
+    return written
 
 
 def _new_writes_objection(

@@ -50,6 +50,33 @@ def test_an_empty_source_of_a_restored_master_is_not_proposed_as_master_or_donor
         assert is_writable(new) and not is_writable(old) and rows_of(new) == rows
 
 
+def test_a_split_off_source_of_a_restored_master_stays_read_only(server_binary):
+    with self_healing_cluster(server_binary) as cluster:
+        old, new, replica = cluster.servers
+        back_up_servers(cluster, [new])
+        cluster.start_node(InstancePollSeconds=1).wait_settled()
+        take_over(cluster, old, new)
+        cluster.wait_settled()
+        for command in ("reset-replica", "forget", "discover", "set-writeable"):
+            run_command(cluster, command, "-i", old.key)
+        cluster.until(lambda: "last seen writable" in cluster.client("cluster-record", "-i", old.key).stdout)
+        rows = commit(new)
+        cluster.until(lambda: rows_of(replica) == rows)
+        old.restart()
+        run_command(cluster, "begin-downtime", "-i", new.key, "-r", "restore")
+        new.stop()
+        restore(new, keeps_uuid=False)
+        new.start()
+        cluster.until(lambda: cluster.source_of(new) == old.port)
+        run_command(cluster, "discover", "-i", new.key)
+        run_command(cluster, "end-downtime", "-i", new.key)
+        assert stays_read_only(old)
+
+        run_advised_command(cluster, wait_for_finding(cluster, old, "stays read-only"), "reset-replica")
+        run_advised_command(cluster, wait_for_finding(cluster, replica, "-c set-writeable"), "set-writeable")
+        assert is_writable(replica) and rows_of(replica) == rows
+
+
 def test_a_restored_former_master_that_would_skip_its_own_transactions_needs_a_rebuild(mysqld):
     with self_healing_cluster(mysqld, 1) as cluster:
         old, new = cluster.servers
