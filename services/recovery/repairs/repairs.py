@@ -16,6 +16,7 @@ from services.changes.runner import ActiveChange
 from services.config import EffectiveSettings
 from services.model.durability_policy import is_pending_writable
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import WriteState
 from services.model.records.recoveries import Recovery
 from services.mysql.session import LeaderLease
 from services.recovery.recovery_change import RecoveryContext, RecoveryRequest
@@ -35,6 +36,12 @@ _PRIORITIES = NoRecoveryReason(
     "priorities", "waiting for the result of DetectSemiSyncEnforcedQuery on each replica", is_news=False
 )
 """Priorities are read just after the first poll. Waiting is safe: extra semi-sync replicas block nothing."""
+_SWITCH_SECONDS = 3.0
+_SWITCH = NoRecoveryReason(
+    "switchover",
+    f"it was just set read-only; waiting {_SWITCH_SECONDS:g} s, in case a manual switchover has begun",
+    is_news=False,
+)
 
 
 class Repairs:
@@ -67,6 +74,7 @@ class Repairs:
             or _disabled_reason(finding, settings)
             or self._preconditions.why_not_repair(view, finding)
             or self._priorities_pending_reason(finding)
+            or self._switchover_reason(view, finding)
         )
         if why is not None:
             return why
@@ -80,6 +88,15 @@ class Repairs:
         lasted = self._preconditions.failure_duration(finding.analyzed_instance_key)
         is_early = finding.recovery is RecoveryKind.EXACT_SEMI_SYNC and lasted < _PRIORITIES_SECONDS
         return _PRIORITIES if is_early else None
+
+    def _switchover_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+        """Let a switchover script finish: undoing its first step would leave two writable servers."""
+        master = view.instance(finding.analyzed_instance_key)
+        if master is None or finding.recovery is not RecoveryKind.SET_WRITEABLE:
+            return None
+        was_set_read_only = master.cluster_record.writes is WriteState.READ_ONLY  # unlike after a restart
+        is_early = self._preconditions.failure_duration(master.key) < _SWITCH_SECONDS
+        return _SWITCH if was_set_read_only and is_early else None
 
     def _no_work_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Return a reason if there is nothing to do, or only work that the last attempt could not do."""

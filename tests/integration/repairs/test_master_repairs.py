@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from services.host.times import utc_now
+from services.model.records.cluster_record import WriteState
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.integration.repairs.repair_steps import SETTINGS, source_names, wait_for_recoveries
+from tests.support.changes.dba_actions import detach, execute, is_writable
 from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.nodes.live_node import live_node
 from tests.support.waiting import wait_until_async
@@ -71,3 +74,26 @@ async def test_a_read_only_master_is_made_writable_but_not_during_an_operation(
         await wait_for_recoveries(node)
         (recovery,) = await node.recoveries()
         assert (recovery.is_successful, recovery.successor_key) == (True, master.key)
+
+
+async def test_a_scripted_switch_is_not_interrupted_by_the_repair_of_a_read_only_master(
+    topology: MySQLTopology, tmp_path: Path
+) -> None:
+    Moves.fresh(topology)
+    old, new, *others = topology.servers
+    async with live_node(topology, tmp_path, RecoverNonWriteableMaster=True, **SETTINGS) as node:
+        await node.until(lambda: node.seen(old.key).cluster_record.writes is WriteState.WRITABLE)
+        old.execute("SET GLOBAL read_only = 1")
+        await node.until(lambda: node.seen(old.key).read_only)
+        node.analyze_now()
+        await asyncio.sleep(1)  # the script waits for the replicas to catch up
+        assert not is_writable(old)
+
+        detach(new)
+        new.execute("SET GLOBAL read_only = 0")
+        for replica in (*others, old):
+            execute(replica, "STOP REPLICA")
+            topology._replicate(replica, new)
+        await node.until(lambda: node.seen(old.key).cluster_name == str(new.key))
+        assert list(filter(is_writable, topology.servers)) == [new]
+        assert not await node.recoveries()
