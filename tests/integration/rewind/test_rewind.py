@@ -5,6 +5,7 @@ ORCHESTRAY_TEST_REWIND_CRASHES sets the number of crashes on each version.
 
 import os
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -36,6 +37,7 @@ def await_interruption(cluster):
     cluster.node.wait_for_log(STALLED, 30)
 
 
+@pytest.mark.skipif(not shutil.which("sysbench"), reason="sysbench is not installed")
 def test_a_master_that_crashes_under_load_is_rewound(any_binary):
     with rewindable_cluster(any_binary) as cluster:
         load = Load(cluster)
