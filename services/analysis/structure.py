@@ -35,7 +35,7 @@ ADVICE = {
     ),
     AnalysisCode.ERRANT_GTID: (
         "a replica of {key} has errant transactions, which limit its promotion: check them with "
-        "`orchestray -c locate-gtid-errant -i {errant}`, then run "
+        "`orchestray -c locate-gtid-errant -i {errant}`; only if they changed no data, run "
         "`orchestray -c gtid-errant-inject-empty -i {errant}`"
     ),
     AnalysisCode.NO_WRITEABLE_MASTER: (

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from services.analysis import ReplicationAnalysis
 from services.model.instance import Instance
-from services.model.records.recoveries import Recovery
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import LOST_IN_RECOVERY, Cluster
 
@@ -120,10 +120,15 @@ def downtimed(
 def blocked_by(blocking: Recovery, cluster: Cluster) -> NoRecoveryReason:
     """Return the reason for a block by an earlier recovery, using the cluster's current name."""
     entry, name = blocking.analysis_entry, cluster.alias or cluster.name
+    if blocking.recovery_type == NOT_MASTER_RECOVERY:
+        earlier = f"{entry.analysis} of {entry.analyzed_instance_key} was repaired"
+        blocked = "another automatic repair"
+    else:
+        earlier = f"cluster {name} failed over from {entry.analyzed_instance_key} to {blocking.successor_key}"
+        blocked = "automatic recovery"
     return NoRecoveryReason(
         "blocked",
-        f"cluster {name} failed over from {entry.analyzed_instance_key} to {blocking.successor_key} at "
-        f"{blocking.recovery_end_timestamp}, and automatic recovery is blocked until "
+        f"{earlier} at {blocking.recovery_end_timestamp}, and {blocked} is blocked until "
         f"{blocking.blocked_until} (RecoveryPeriodBlockSeconds)",
         f"unblock it now with `orchestray -c ack-cluster-recoveries -a {name} -r REASON`",
     )

@@ -39,7 +39,7 @@ _PRIORITIES = NoRecoveryReason(
 _SWITCH_SECONDS = 3.0
 _SWITCH = NoRecoveryReason(
     "switchover",
-    f"it was just set read-only; waiting {_SWITCH_SECONDS:g} s, in case a manual switchover has begun",
+    f"it was set read-only; waiting {_SWITCH_SECONDS:g} s, in case a manual switchover has begun",
     is_news=False,
 )
 

@@ -91,9 +91,9 @@ async def test_a_scripted_switch_is_not_interrupted_by_the_repair_of_a_read_only
 
         detach(new)
         new.execute("SET GLOBAL read_only = 0")
+        assert list(filter(is_writable, topology.servers)) == [new]
         for replica in (*others, old):
             execute(replica, "STOP REPLICA")
             topology._replicate(replica, new)
         await node.until(lambda: node.seen(old.key).cluster_name == str(new.key))
-        assert list(filter(is_writable, topology.servers)) == [new]
         assert not await node.recoveries()

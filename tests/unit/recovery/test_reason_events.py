@@ -8,7 +8,7 @@ from dataclasses import replace
 from services.changes.reasons import NoRecoveryReason, blocked_by, downtimed
 from services.changes.wait_reports import WaitReporter
 from services.model.keys import InstanceKey
-from services.model.records.recoveries import AnalysisEntry, Recovery
+from services.model.records.recoveries import NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 from services.recovery.reason_events import ReasonEvents
 from tests.support.waiting import wait_until_async
 from tests.unit.recovery.builders import MASTER, REPLICA, view_of
@@ -57,6 +57,8 @@ def test_a_block_is_reported_with_the_current_cluster_name_and_the_ack_command()
         f"cluster {MASTER} failed over from {first} to {MASTER} at 2026-12-17T10:00:01Z"
     )
     assert "until 2026-12-17T11:00:01Z (RecoveryPeriodBlockSeconds)" in message
+    after_repair = str(blocked_by(replace(blocking, recovery_type=NOT_MASTER_RECOVERY), view_of().cluster))
+    assert f"of {first} was repaired at" in after_repair and "failed over" not in after_repair
     assert message.endswith(
         f"unblock it now with `orchestray -c ack-cluster-recoveries -a {MASTER} -r REASON`"
     )
