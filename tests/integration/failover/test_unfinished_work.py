@@ -120,6 +120,8 @@ def test_a_promotion_that_a_replica_missed_is_followed_on_request(server_binary)
         old.kill()
         old.start()
         cluster.until(lambda: cluster.source_of(absent))
+        for server in (old, absent):  # while the old master seems dead, the promotion needs no request
+            run_command(cluster, "discover", "-i", server.key)
         detach(new)
         new.execute("SET GLOBAL read_only = 0")
         rows = commit(new)
