@@ -14,6 +14,7 @@ from typing import Any
 import hypothesis
 import pytest
 
+from services.host import round_trips
 from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -192,6 +193,13 @@ def check_stores_are_closed(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(SQLiteDatabase, "__init__", recording_init)
     yield
     assert [database.path for database in opened if not database.is_closed] == []
+
+
+@pytest.fixture(autouse=True)
+def forget_round_trips() -> None:
+    """Keep a distant host of an earlier test from extending the timeouts of this one."""
+    round_trips._by_host.clear()
+    round_trips._slowest_round_trip.cache_clear()
 
 
 @pytest.hookimpl(wrapper=True)
