@@ -27,7 +27,7 @@ def cut_power(cluster, replica, *also):
     return rows
 
 
-@pytest.mark.parametrize("remedy", ["restore the master", "--accept-loss"])
+@pytest.mark.parametrize("remedy", ["start the master", "--accept-loss"])
 def test_after_a_shared_power_loss_the_refusal_names_a_remedy_that_works(server_binary, remedy):
     with self_healing_cluster(server_binary) as cluster:
         master, replica, other = cluster.servers
