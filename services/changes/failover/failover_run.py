@@ -331,7 +331,7 @@ class DeadMasterRecovery(Supervisor):
             _with_warning(outcome, await self._ensure_semi_sync_replicas(plan, outcome)),
             errors=(*errors, *outcome.errors),
             abandoned=plan.abandoned,
-            consequences=plan.consequences,
+            consequences=(*plan.consequences, *outcome.consequences),
         )
 
     async def _ensure_semi_sync_replicas(self, plan: FailoverPlan, outcome: ChangeResult) -> str:
@@ -395,6 +395,7 @@ class DeadMasterRecovery(Supervisor):
             verified=verified,
             opened=turning.kind is StepKind.MAKE_WRITABLE,
             warning=self._env.state.closed.get(successor, ""),
+            consequences=tuple(errors) if verified else (),  # an unverified promotion already names them
         )
 
     async def _detach(self, lost: Sequence[InstanceKey], first: int) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from services.changes.steps.following import set_replica_position
 from services.mysql.external_channels import in_other_domains, skipped_positions, with_skipped
 from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
@@ -29,4 +30,4 @@ async def adopt_positions(
     replaced = quoted_text(f",({'|'.join(gtid.partition('-')[0] for gtid in gtids)})-[0-9]+-[0-9]+")
     others = f"REGEXP_REPLACE(CONCAT(',', @@global.gtid_current_pos), {replaced}, '')"
     position = f"TRIM(TRAILING ',' FROM CONCAT({quoted_text(','.join(gtids))}, {others}))"
-    await session.act(f"SET GLOBAL gtid_slave_pos = {position}", step=str(step.number))
+    await set_replica_position(step, session, position)

@@ -37,7 +37,7 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, RejoinOptions
 
-__all__ = ["copy_channel", "rejoin", "set_start_position"]
+__all__ = ["copy_channel", "rejoin", "set_replica_position", "set_start_position"]
 
 _BEHIND_BINLOG = 1947
 _POSITION_ATTEMPTS = 50
@@ -124,7 +124,7 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
                 await set_start_position(step, env, session)
         else:
             await wait_until_source_has(
-                step, env, parse_set(session, await _set_replica_position(step, session))
+                step, env, parse_set(session, await set_replica_position(step, session))
             )
     return session.dialect.by_gtid
 
@@ -132,9 +132,9 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
 async def set_start_position(step: Step, env: Environment, session: FencedSession) -> None:
     """Set where a MariaDB server starts to replicate, unless a dump has set it."""
     if await _has_unlogged_position(step, env, session):
-        await _set_replica_position(step, session, _CURRENT_POSITION)
+        await set_replica_position(step, session, _CURRENT_POSITION)
     elif not await _has_loaded_position(step, env, session):
-        await _set_replica_position(step, session)
+        await set_replica_position(step, session)
 
 
 async def _refuse_if_ahead(step: Step, env: Environment, session: FencedSession) -> None:
@@ -192,7 +192,7 @@ async def _has_unlogged_position(step: Step, env: Environment, session: FencedSe
     return await executed_on(source) >= parse_set(session, row["place"]) - await _logged_on(session)
 
 
-async def _set_replica_position(step: Step, session: FencedSession, position: str = _LOGGED_POSITION) -> str:
+async def set_replica_position(step: Step, session: FencedSession, position: str = _LOGGED_POSITION) -> str:
     """Set gtid_slave_pos, which omits a MariaDB master's own writes, to ``position``. Return its value."""
     for _ in range(_POSITION_ATTEMPTS):
         try:

@@ -5,11 +5,18 @@ from contextlib import ExitStack
 
 import pytest
 
+from services.changes.steps.external_positions import adopt_positions
 from services.mysql.channel_columns import ColumnKind, classify
 from services.mysql.dialect import dialect_for, modern_columns
+from services.mysql.session import FencedSession
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.dba_actions import commit, execute, purge_logs, rows_of, run_command
 from tests.support.changes.external_source import with_external_source
+from tests.support.changes.fakes import FakeLease
+from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.recovery_harness import login_of
 from tests.support.mysql.servers import Stage
 
 pytestmark = pytest.mark.long
@@ -226,3 +233,29 @@ def test_rewrite_rules_keep_their_order_because_the_first_match_wins(server_bina
         assert not take_over(cluster, old, new).stderr
 
         assert source.status_on(new)["Replicate_Rewrite_DB"] == rules
+
+
+def test_the_log_line_of_a_failover_names_a_channel_that_did_not_move(server_binary):
+    with with_external_source(server_binary) as (cluster, source):
+        cluster.start_node(**source.settings | {"MySQLTopologyCredentialsByHost": {}}).wait_settled()
+        cluster.servers[0].kill()
+        summary = cluster.node.wait_for_log(r"promoted \S+ in place of .*", 30)[0]
+        assert f"its channel to {source.server.key} does not work" in summary
+
+
+async def test_a_busy_mariadb_successor_adopts_an_external_position(mariadbd):
+    """Under gtid_strict_mode, a concurrent commit makes about one such statement in 100 fail."""
+    with self_healing_cluster(mariadbd, 1) as cluster:
+        master = cluster.servers[0]
+        step = Step(number=1, stage=1, kind=StepKind.ATTACH_EXTERNAL, instance=master.key, what="")
+        # Each statement truncates this table. In InnoDB, so many truncations run into lock wait timeouts.
+        master.execute("SET sql_log_bin = 0", "ALTER TABLE mysql.gtid_slave_pos ENGINE = MyISAM")
+        cluster.write(8, pause=0)
+        session = await FencedSession.open(master.key, login_of(cluster.topology), FakeLease())
+        try:
+            await adopt_positions(step, session, ["5-1-1"], ())
+            for sequence in range(1, 1000):
+                await adopt_positions(step, session, (), [(f"5-1-{sequence}", f"5-1-{sequence + 1}")])
+        finally:
+            await session.close()
+        assert "5-1-1000" in master.variable("gtid_slave_pos").split(",")
