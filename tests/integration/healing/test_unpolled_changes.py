@@ -255,6 +255,9 @@ def test_an_old_errant_write_of_a_reinstalled_member_is_not_mistaken_for_a_promo
         cluster.until(lambda: leaf.query("SHOW DATABASES LIKE 'errant'"))
         rows = commit(master)
         await_polls(cluster, master, middle, leaf)
+        # Polls in which only GTIDs have moved update the record once a minute; a requested one does at once.
+        run_command(cluster, "discover", "-i", leaf.key)
+        await_polls(cluster, master)
         with cluster.node_down():
             reinstall(cluster, middle, mysqld)
             master.kill()
