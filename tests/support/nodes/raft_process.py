@@ -166,6 +166,11 @@ async def serve(options: dict[str, Any]) -> None:
 
 if __name__ == "__main__":
     structlog.configure(
+        # As in a node, tracebacks are plain. Rendering the default ones can outlast the leader's lease.
+        processors=[
+            *structlog.get_config()["processors"][:-1],
+            structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback),
+        ],
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
     )
