@@ -25,12 +25,12 @@ from services.monitoring.cluster_record_tracker import ClusterRecordTracker
 from services.monitoring.death_evidence import FailureEvidence
 from services.monitoring.listed_replicas import ListedReplicas
 from services.monitoring.named_instances import NamedInstances
+from services.monitoring.outcome_messages import OutcomeMessages
 from services.monitoring.policy import InventoryPolicy
 from services.monitoring.poll_changes import (
     Changes,
     has_changed_state,
     has_just_failed,
-    outcome_message,
     partial_failure,
     privileges_message,
 )
@@ -59,6 +59,7 @@ class Inventory(NamedInstances):
         self._identities: dict[str, ClusterIdentity] = {}
         self._deposed: set[InstanceKey] = set()
         self.retired: frozenset[InstanceKey] = frozenset()
+        self._outcome_messages = OutcomeMessages()
         self._on_probation: set[InstanceKey] = set()
         """The retired servers that were added unasked. They stay only if their first poll finds a source."""
         self.pace = PollPace()
@@ -211,6 +212,7 @@ class Inventory(NamedInstances):
             self._forgotten[key] = until
             self._stated_at.pop(key, None)
             self._on_probation.discard(key)
+            self._outcome_messages.forget(key)
         self.cluster_records.forget(frozenset(keys))
 
     def host_resolved(self, host: str, name: str | None, now: float) -> frozenset[InstanceKey]:
@@ -402,7 +404,7 @@ class Inventory(NamedInstances):
             merged = self._ignore_leftover_channel(known, self._put(merged))
             self.semi_sync.on_full_report(known, merged, now)
             self.cluster_records.polled(known, merged)
-            ended = outcome_message(known, merged)
+            ended = self._outcome_messages.after_poll(known, merged)
             texts = ended, privileges_message(known, merged), failed
             messages += [(seen.key, text) for text in texts if text]
             worse = has_just_failed(known, merged)

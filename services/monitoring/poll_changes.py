@@ -13,7 +13,6 @@ __all__ = [
     "confirming_polls",
     "has_changed_state",
     "has_just_failed",
-    "outcome_message",
     "partial_failure",
     "privileges_message",
 ]
@@ -80,21 +79,6 @@ def has_changed_state(known: Instance, merged: Instance) -> bool:
         or known.read_only is not merged.read_only
         or known.last_check_outcome is not merged.last_check_outcome
     )
-
-
-def _first_poll_message(instance: Instance) -> str:
-    role = f"replica of {instance.master_key}" if instance.master_key.is_server_address else "master"
-    access = "read-only" if instance.read_only else "writable"
-    return f"{instance.key}: {instance.flavor} {instance.version}, {role}, {access}"
-
-
-def outcome_message(known: Instance, merged: Instance) -> str:
-    """Describe a change in the poll outcome. Return an empty string if the outcome is unchanged."""
-    if known.last_check_outcome is merged.last_check_outcome:
-        return ""
-    if merged.last_check_outcome.name != "OK":
-        return f"{merged.key}: {merged.last_check_error}"
-    return f"{merged.key}: reachable again" if known.seen_at else _first_poll_message(merged)
 
 
 def partial_failure(instance: Instance) -> str:

@@ -145,6 +145,25 @@ def test_operators_get_a_message_when_a_server_is_discovered_fails_and_is_back()
     assert messages_after(master(), 5.0) == ["db1:3306: reachable again"]
 
 
+@pytest.mark.parametrize(
+    ("outcomes", "logged"),
+    [
+        ("refused lost refused", "refused"),
+        ("lost refused lost refused", "lost refused"),
+        ("refused lost unreachable refused", "refused unreachable refused"),
+        ("refused lost ok lost refused", "refused ok lost refused"),
+    ],
+)
+def test_a_death_that_two_probes_report_is_logged_once(outcomes: str, logged: str) -> None:
+    inventory = inventory_with(master())
+
+    def is_logged(outcome: str) -> bool:
+        seen = master() if outcome == "ok" else failed(MASTER, CheckOutcome(outcome))
+        return bool(inventory.observe([seen], now=2.0, utc=UTC).messages)
+
+    assert list(filter(is_logged, outcomes.split())) == logged.split()
+
+
 def test_an_instance_survives_a_json_round_trip() -> None:
     instance = Instance(
         key=REPLICA,
