@@ -13,7 +13,7 @@ from services.changes.cluster_locks import ClusterLocks
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ClusterLockedError
 from services.config import Settings
-from services.model.instance import Instance
+from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 from services.mysql.connection import Connection, Row
@@ -49,6 +49,8 @@ class StaleDumpThreads:
             task.add_done_callback(lambda _: self._tasks.pop(cluster_id))
 
     async def _kill(self, view: ClusterView, absent: Sequence[Instance], lease: LeaderLease) -> None:
+        if any(await asyncio.gather(*map(self._has_returned, absent))):
+            return  # its thread is a new one, and its next poll ends its absence
         master, names = view.cluster.master_key, ", ".join(str(replica.key) for replica in absent)
         others = [replica for replica in view.replicas_of(master) if replica not in absent]
         hosts, other_hosts = await asyncio.gather(_names_and_addresses(absent), _names_and_addresses(others))
@@ -69,8 +71,6 @@ class StaleDumpThreads:
         except (MySQLError, LeaseEndedError) as error:
             outcome = f"its dump thread could not be killed: {error}"
         else:
-            if not threads and all(await asyncio.gather(*map(self._has_returned, absent))):
-                return  # the thread is a new one
             outcome = (
                 "killed its dump thread"
                 if threads
@@ -82,6 +82,8 @@ class StaleDumpThreads:
         self._event("analysis", message, master, view.cluster.name)
 
     async def _has_returned(self, replica: Instance) -> bool:
+        if replica.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED):
+            return False  # a server whose polls hang may well accept a login
         try:
             connection = await Connection.open(replica.key, login(self._settings()), timeout=_LOOKUP_SECONDS)
         except MySQLError:

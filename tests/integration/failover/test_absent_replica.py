@@ -2,9 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+
 import pytest
 
+from services.config import Settings
+from services.config.values import Secret
+from services.model.instance import CheckOutcome
 from services.mysql.dialect import dialect_for
+from services.recovery.stale_dump_threads import StaleDumpThreads
+from tests.support.changes.fakes import FakeLease
+from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.nodes.node import key_of, settings_of
 from tests.support.waiting import wait_until
 
@@ -30,6 +40,27 @@ def test_a_hung_replica_of_an_idle_master_stops_blocking_failover_even_after_a_n
     node.wait_for_log(f"promoted .* lost: {hung.key}", 60)
     (promoted,) = (replica for replica in others if replica.variable("read_only") == "0")
     promoted.execute("CREATE DATABASE committed")
+
+
+@pytest.mark.parametrize(
+    ("outcome", "is_kept"), [(CheckOutcome.REFUSED, True), (CheckOutcome.STALLED, False)]
+)
+async def test_a_replica_that_has_returned_since_its_last_poll_keeps_its_dump_thread(
+    make_each_topology, outcome, is_kept
+):
+    topology, events = make_each_topology(replicas=1), []
+    master, account = topology.master, topology.accounts.orchestray
+    settings = Settings(MySQLTopologyUser=account.user, MySQLTopologyPassword=Secret(account.password))
+    absent = [replace(await RecoveryHarness(topology).poll(topology.replicas[0]), last_check_outcome=outcome)]
+    cluster = SimpleNamespace(master_key=master.key, id="shop", name="shop")
+    locks = SimpleNamespace(hold=lambda *_: nullcontext())
+    dumps = "SELECT id FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'"
+    before = wait_until(lambda: master.query(dumps))
+
+    threads = StaleDumpThreads(lambda: settings, locks, lambda *event: events.append(event))
+    await threads._kill(SimpleNamespace(cluster=cluster, replicas_of=lambda _: absent), absent, FakeLease())
+
+    assert (master.query(dumps) == before, not events) == (is_kept, is_kept), events
 
 
 def test_hooks_and_the_api_do_not_wait_for_a_replica_that_cannot_connect(
