@@ -17,6 +17,7 @@ from services.model.commit_wait import CommitWait
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.versions import Version
 from services.planning.fitness import is_offline
+from services.planning.semi_sync.blocking_check import is_acknowledging
 
 __all__ = ["Facts", "collect_facts", "has_just_started", "is_lagging", "receiver_in_network_error"]
 
@@ -131,7 +132,11 @@ class Facts:
     def locks_out_replicas(self) -> bool:
         """Whether ``offline_mode`` explains missing semi-sync replicas. No client can be waiting then."""
         return is_offline(self.instance) and (
-            not self.count_replicating or any(peer.last_io_errno in OFFLINE_ERRNOS for peer in self.replicas)
+            not self.count_replicating
+            or any(peer.last_io_errno in OFFLINE_ERRNOS for peer in self.replicas)
+            # A replica that has just been disconnected shows a network error, or has not been polled since.
+            or self.count_failing > 0
+            or sum(map(is_acknowledging, self.replicas)) > self.instance.semi_sync_master_clients
         )
 
     @property

@@ -257,6 +257,7 @@ class ServerChecks:
 
         overdue = policy.heartbeat + round_trips.allowance(2, self.key.hostname)
         late = ReplyTimeout(overdue - (sent.waited_seconds if sent else 0.0), start_side_check)
+        before = self._last_polled
         try:
             if light and self._last_polled is not None:
                 # Refresh the uptime too: if another connection reported since, a stale one implies a restart.
@@ -267,6 +268,8 @@ class ServerChecks:
                 self._last_polled = await self.server.poll(
                     timeout=policy.read_timeout, with_settings=is_requested, sent_at=sent and sent.began
                 )
+            if before is not None and _may_have_gone_offline(before, self._last_polled):
+                self._last_polled = await self.server.poll(timeout=policy.read_timeout, with_settings=True)
         finally:
             late.cancel()
             if side_check is not None:
@@ -320,6 +323,15 @@ def _close_test_connection(connected: asyncio.Future[Connection]) -> None:
     """Close a connection that was opened only to test whether the server is reachable."""
     if not connected.cancelled() and connected.exception() is None:
         connected.result().abort()
+
+
+def _may_have_gone_offline(before: Instance, now: Instance) -> bool:
+    """Return whether a MySQL master has just lost semi-sync replicas that it needs, as in ``offline_mode``.
+
+    That setting is otherwise read once a minute, and until then the advice would be to disable semi-sync.
+    """
+    needed = min(before.semi_sync_master_clients, now.required_ack_count)
+    return not now.is_mariadb and now.semi_sync_master_status and now.semi_sync_master_clients < needed
 
 
 def _is_source(instance: Instance) -> bool:

@@ -8,6 +8,7 @@ from services.model.instance import CheckOutcome, Observation
 from services.mysql.connection import Login
 from services.mysql.poll_queries import PollQuery, Topic
 from services.mysql.watcher import Watcher, WatchPolicy
+from services.planning.fitness import is_offline
 from tests.conftest import MakeTopology
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until_async
@@ -62,6 +63,24 @@ async def test_a_replica_that_mysql_counts_twice_is_counted_again_soon(make_topo
         await wait_until_async(lambda: counts[-1] == 2, 20, lambda: counts)
     finally:
         await watcher.stop()
+
+
+@pytest.mark.parametrize("light", [False, True])
+async def test_the_poll_that_finds_the_replicas_gone_also_finds_offline_mode(make_topology, light):
+    topology = make_topology(replicas=1)
+    master, account = topology.master, topology.accounts.orchestray
+    checks = Watcher(master.key, Login(account.user, account.password), WatchPolicy(), print)._checks
+
+    async def poll_with(clients):
+        polled = (await checks.check(light=light, is_requested=False, sent=None)).instance
+        return polled.semi_sync_master_clients == clients and polled
+
+    try:
+        await wait_until_async(lambda: poll_with(1))
+        master.execute("SET GLOBAL offline_mode = ON")
+        assert is_offline(await wait_until_async(lambda: poll_with(0)))
+    finally:
+        checks.disconnect()
 
 
 async def test_a_light_poll_reports_the_current_uptime(

@@ -187,6 +187,24 @@ def test_offline_mode_is_a_finding_only_on_the_master():
 
 
 @pytest.mark.parametrize(
+    ("facts", "is_locked"),
+    [
+        ({"semi_sync_replica_status": True}, False),
+        ({"receiver_state": ThreadState.OTHER, "last_io_errno": 2013}, False),
+        ({}, True),
+    ],
+    ids=["not polled yet", "just disconnected", "connected without semi-sync"],
+)
+def test_offline_mode_explains_the_replicas_that_it_has_just_disconnected(facts, is_locked):
+    site = site_with()
+    for name in "ab":
+        site.set(name, semi_sync_replica_status=False)
+    site.set("a", **facts)
+    site.set("m", **LOSSLESS | OFFLINE | {"semi_sync_master_clients": 0})
+    assert site.finding().analysis.startswith("LockedSemiSync") is is_locked
+
+
+@pytest.mark.parametrize(
     ("version", "level", "is_writable"),
     [("10.11.6-MariaDB", 3, True), ("10.11.6-MariaDB", 4, False), ("8.4.2", 1, False)],
 )
