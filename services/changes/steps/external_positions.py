@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from services.changes.step_errors import StepFailedError
 from services.changes.steps.following import set_replica_position
+from services.mysql.errors import StatementError
 from services.mysql.external_channels import in_other_domains, skipped_positions, with_skipped
 from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
@@ -30,4 +32,13 @@ async def adopt_positions(
     replaced = quoted_text(f",({'|'.join(gtid.partition('-')[0] for gtid in gtids)})-[0-9]+-[0-9]+")
     others = f"REGEXP_REPLACE(CONCAT(',', @@global.gtid_current_pos), {replaced}, '')"
     position = f"TRIM(TRAILING ',' FROM CONCAT({quoted_text(','.join(gtids))}, {others}))"
-    await set_replica_position(step, session, position)
+    try:
+        await set_replica_position(step, session, position)
+    except StatementError as error:
+        # Not even a stopped channel is safe without the position, because a restart would start it.
+        value = position.replace("'", '"')  # the client removes single quotes from errors
+        raise StepFailedError(
+            step,
+            f"it was not created ({error.reason}); once no backup is running there, "
+            f"run `SET GLOBAL gtid_slave_pos = {value}`, and create the channel",
+        ) from error

@@ -3,6 +3,7 @@
 import re
 from contextlib import ExitStack
 
+import pymysql
 import pytest
 
 from services.changes.steps.external_positions import adopt_positions
@@ -241,6 +242,26 @@ def test_the_log_line_of_a_failover_names_a_channel_that_did_not_move(server_bin
         cluster.servers[0].kill()
         summary = cluster.node.wait_for_log(r"promoted \S+ in place of .*", 30)[0]
         assert f"its channel to {source.server.key} does not work" in summary
+
+
+def test_after_a_backup_has_blocked_the_position_the_advice_restores_the_channel(mariadbd):
+    with with_external_source(mariadbd) as (cluster, source), ExitStack() as backups:
+        old, *replicas = cluster.servers
+        source.server.execute("INSERT INTO outside.skipped VALUES (1)")
+        source.await_received(old)
+        purge_logs(cluster, source.server)
+        cluster.start_node(**source.settings).wait_settled()
+        for replica in replicas:
+            backup = pymysql.connect(unix_socket=str(replica.socket_path), user="root", ssl_disabled=True)
+            backups.enter_context(backup).query("SELECT * FROM mysql.gtid_slave_pos")
+        old.kill()
+        advice = cluster.node.wait_for_log(r"promoted .* run `(SET GLOBAL gtid_slave_pos.*?)`", 30)[1]
+        backups.close()
+
+        cluster.master().execute(advice)
+        source.attach(cluster.master())
+        source.write()
+        source.await_equal_checksums()
 
 
 async def test_a_busy_mariadb_successor_adopts_an_external_position(mariadbd):
