@@ -101,5 +101,7 @@ def test_commands_of_the_orchestrator_binary_work_through_a_unix_socket(stage, m
     wait_until(lambda: run("which-lost-in-recovery") == run("which-downtimed-instances") == [master], 20)
     assert run("ack-instance-recoveries", "-i", master, "-reason", "seen") == ["1 recoveries acknowledged"]
     assert run("end-deposal", "-i", master) == [master]
+    run("set-cluster-alias", "-i", second, "-alias", "orders")
+    wait_until(lambda: f"{second}\torders" in run("clusters-alias"), 20)
     node.wait_for_log(r"debug .*step \d+ ")
     assert {command.names[0] for command in COMPOSED} <= tried

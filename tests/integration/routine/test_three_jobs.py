@@ -86,7 +86,7 @@ def test_the_three_jobs_disturb_no_client_and_fire_no_alert(server_binary, tmp_p
         assert all({row for row, _ in application.written} <= rows_of(one) for one in cluster.servers)
         assert not application.read_errors, (output, cluster.diagnostics())
         takeover, other = application.longest_write_pauses()
-        assert takeover < 3 and other < 1.5, (takeover, other, cluster.diagnostics())
+        assert takeover < 3 and other < 1.5, f"{output}\n{cluster.diagnostics()}"
         assert not dba.alerts('max_over_time(ALERTS{alertstate="firing"}[1h])')
         # A scrape can fall into the takeover, so only the new server must not even have a pending alert.
         assert not dba.alerts('max_over_time(ALERTS{severity="critical",cluster!="shop"}[1h])')
