@@ -36,9 +36,9 @@ async def adopt_positions(
         await set_replica_position(step, session, position)
     except StatementError as error:
         # Not even a stopped channel is safe without the position, because a restart would start it.
-        value = position.replace("'", '"')  # the client removes single quotes from errors
+        value = position.replace("'", '"')  # the client removes single quotes, so ANSI_QUOTES must be off
         raise StepFailedError(
             step,
             f"it was not created ({error.reason}); once no backup is running there, "
-            f"run `SET GLOBAL gtid_slave_pos = {value}`, and create the channel",
+            f"run `SET sql_mode = 0; SET GLOBAL gtid_slave_pos = {value}`, and create the channel",
         ) from error

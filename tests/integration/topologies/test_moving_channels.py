@@ -255,10 +255,10 @@ def test_after_a_backup_has_blocked_the_position_the_advice_restores_the_channel
             backup = pymysql.connect(unix_socket=str(replica.socket_path), user="root", ssl_disabled=True)
             backups.enter_context(backup).query("SELECT * FROM mysql.gtid_slave_pos")
         old.kill()
-        advice = cluster.node.wait_for_log(r"promoted .* run `(SET GLOBAL gtid_slave_pos.*?)`", 30)[1]
+        advice = cluster.node.wait_for_log(r"promoted .* run `(SET .*?)`", 30)[1]
         backups.close()
 
-        cluster.master().execute(advice)
+        cluster.master().execute("SET sql_mode = 'ANSI'", *advice.split("; "))
         source.attach(cluster.master())
         source.write()
         source.await_equal_checksums()
