@@ -139,6 +139,7 @@ def _check_losing_the_database_during_a_recovery(setup: PairSetup) -> None:
         next(recovery for recovery in recoveries if recovery["IsSuccessful"])["SuccessorKey"]
     ) == str(preferred.key)
     assert topology.replicas[0].variable("read_only") == "1"
+    wait_until(lambda: "promoted " in setup.logs(), PROPAGATION_SECONDS, setup.logs)
     assert sum(node.log_text.count("promoted ") for node in setup.nodes) == 1, setup.logs()
     assert setup.database_in_use() is pair.second
 
