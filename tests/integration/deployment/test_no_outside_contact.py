@@ -50,7 +50,8 @@ def _run_node(start: str, folder: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("start", ["serve", "systemd", "oldest-ray"])
+# Without the fast start, the raylet starts after the dashboard, and a driver waits only 30 s for it.
+@pytest.mark.parametrize("start", ["serve", "systemd", pytest.param("oldest-ray", marks=pytest.mark.alone)])
 def test_a_node_with_a_dashboard_contacts_only_loopback(start: str, tmp_path: Path) -> None:
     if reason := why_no_namespaces() or ("" if shutil.which("strace") else "strace is not installed"):
         pytest.skip(reason)
