@@ -73,10 +73,9 @@ def test_the_page_handles_a_refused_a_forced_and_a_blocked_failover(mysqld, open
         new.kill()
         expect(page.locator(".head .state")).to_have_text("No master")
         expect(page.get_by_role("button", name="Acknowledge…")).to_be_visible()
-        expect(open_page(live_cluster).locator(".c-why")).to_contain_text(
-            "-c ack-cluster-recoveries -a orders"
-        )
+        expect(open_page(live_cluster).locator(".c-why")).to_contain_text("automatic recovery is blocked")
         page = open_page(live_cluster, f"cluster/{ALIAS}")
+        expect(page.locator(".remedy").first).to_contain_text("-c ack-cluster-recoveries -a orders")
         card(page, new).click()
         page.get_by_role("button", name="Recover now…").click()
         expect(page.get_by_role("dialog")).to_contain_text("would take over")
