@@ -42,7 +42,8 @@ def test_a_rebuild_that_was_requested_elsewhere_is_shown_and_stopped(mariadbd, o
         detach(target)
         cluster.until(lambda: len(cluster.node.api("clusters")) == 2)
         expect(rows).to_have_count(1)
-        expect(rows).to_contain_text("is being rebuilt")
+        expect(rows).to_contain_text("Healthy")  # a running rebuild is planned work
+        expect(rows.locator(".c-size")).to_have_text("3")
         tree = open_page(cluster, f"cluster/{master.key}/{target.host}/{target.port}")
         expect(tree.locator("main")).to_contain_text("Being rebuilt")
 
