@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
 from typing import Any, cast
 
-from services.analysis import AnalysisPolicy, RecoveryKind, ReplicationAnalysis, analyze
+from services.analysis import AnalysisCode, AnalysisPolicy, RecoveryKind, ReplicationAnalysis, analyze
 from services.changes.cluster_locks import ClusterLocks
 from services.changes.cluster_states import ClusterStates, Hold, State
 from services.changes.cluster_view import ClusterView
@@ -264,7 +264,10 @@ class SimulatedNode:
                 else:
                     self._consider_repair(view, finding)
             elif finding.analyzed_instance_key == self._identity.master_key and self.is_free:
-                named = next((reason for reason in finding.reasons if "`orchestray" in reason), self.advice)
+                # That warning is about the next failover, and does not claim to restore writes.
+                warning = dict(finding.advice).get(AnalysisCode.ACKNOWLEDGER_STOPPED)
+                reasons = (reason for reason in finding.reasons if reason != warning)
+                named = next((reason for reason in reasons if "`orchestray" in reason), self.advice)
                 if not ("force-master-failover" in named and "--accept-loss" in self.advice):
                     self.advice = named  # otherwise that command was just refused, and its reply counts
         self._preconditions.healthy({instance.key for instance in view.instances} - failing)
