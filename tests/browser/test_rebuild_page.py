@@ -51,7 +51,7 @@ def test_a_rebuild_that_was_requested_elsewhere_is_shown_and_stopped(mariadbd, o
         running.get_by_role("button", name="Stop it").click()
 
         expect(running).to_be_hidden()
-        expect(rows).to_contain_text("did not finish")
+        expect(rows).to_contain_text(f"The rebuild of {target.key} is not complete")
         expect(page.get_by_role("button", name="Needs attention 1")).to_be_visible()
 
 
