@@ -297,9 +297,10 @@ def _consequences(
         restart = "`orchestray -c restart-replica -i REPLICA --force`"
         yield f"its replicas connect at their next attempt once offline_mode is OFF, or after {restart}"
     known = len(frozen.reachable) + len(frozen.unreachable)
-    if failed.unlisted_replicas and len(failed.registered_replicas) + failed.unlisted_replicas > known:
+    unlisted = 0 if failed.is_unlisted_new else failed.unlisted_replicas
+    if unlisted and len(failed.registered_replicas) + unlisted > known:
         yield (
-            f"{failed.key} had {pluralize(failed.unlisted_replicas, 'replica')} that SHOW REPLICAS omitted, "
+            f"{failed.key} had {pluralize(unlisted, 'replica')} that SHOW REPLICAS omitted, "
             f"probably for a duplicate server_id: point each to {chosen.key} by hand"
         )
     if followers.record.protection is Protection.SUSPENDED:

@@ -94,6 +94,10 @@ def test_commands_of_the_orchestrator_binary_work_through_a_unix_socket(stage, m
     assert run("relocate-replicas", "-i", second, "-d", master, "-pattern", "^127") == [first]
     wait_until(lambda: "relocate" in audit.read_text(), 20)
 
+    # The moved replica's previous dump thread lingers briefly, and looks like an unlisted replica.
+    dumps = "SELECT 1 FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'"
+    wait_until(lambda: len(topology.master.query(dumps)) == 2, 20)
+    run("discover", "-i", master)
     topology.master.kill()
     wait_until(lambda: "DeadMaster" in "".join(run("replication-analysis")), 30, lambda: node.log_text)
     assert run("recover-lite", "-i", master) == [second]

@@ -11,6 +11,7 @@ from services.mysql.instance_from_answers import DiscoveryPolicy, _replica_field
 from services.mysql.poll_queries import Topic
 from services.planning.semi_sync.commit_holders import clients_of
 from tests.unit.monitoring.observations import MASTER, UTC, failed, inventory_with, ok
+from tests.unit.planning import builders
 
 FLAVOURS = pytest.mark.parametrize("version", ["8.4.0", "10.11.9-MariaDB"])
 UNREACHABLE = CheckOutcome.UNREACHABLE
@@ -182,3 +183,9 @@ def test_a_reader_is_not_listed_after_a_failover_has_moved_the_replicas(count, v
     followers = [ok(replace(server, master_key=promoted.key)) for server in SERVERS[1:count]]
     inventory.observe([failed(MASTER, UNREACHABLE), ok(promoted), *followers], now=3.0, utc=UTC)
     assert InstanceKey("pod", 3306) not in inventory.topology(3.0).instances
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_a_failover_does_not_warn_about_dump_threads_that_only_one_poll_saw(is_new):
+    failed = builders.master(unlisted_replicas=2, is_unlisted_new=is_new)
+    assert ("SHOW REPLICAS omitted" in builders.plan_of(failed, builders.replica("a")).warning) is not is_new
