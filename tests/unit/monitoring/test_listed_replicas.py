@@ -188,4 +188,5 @@ def test_a_reader_is_not_listed_after_a_failover_has_moved_the_replicas(count, v
 @pytest.mark.parametrize("is_new", [False, True])
 def test_a_failover_does_not_warn_about_dump_threads_that_only_one_poll_saw(is_new):
     failed = builders.master(unlisted_replicas=2, is_unlisted_new=is_new)
-    assert ("SHOW REPLICAS omitted" in builders.plan_of(failed, builders.replica("a")).warning) is not is_new
+    plan = builders.plan_of(failed, builders.replica("a"))
+    assert any("SHOW REPLICAS omitted" in text for text in plan.consequences) is not is_new
