@@ -39,6 +39,6 @@ async def adopt_positions(
         value = position.replace("'", '"')  # the client removes single quotes, so ANSI_QUOTES must be off
         raise StepFailedError(
             step,
-            f"it was not created ({error.reason}); once no backup is running there, "
+            f"it was not created ({error.reason}); once the cause is gone (often a running backup), "
             f"run `SET sql_mode = 0; SET GLOBAL gtid_slave_pos = {value}`, and create the channel",
         ) from error
