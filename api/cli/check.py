@@ -145,7 +145,7 @@ def _cluster_reports(
             plan = asyncio.run(read_setup_plan(master, servers, effective, given, is_manual=is_manual))
         gaps += _setup_issues(plan)
         exempt = asyncio.run(_exempt_accounts(master, settings))
-        if exempt.unexpected:
+        if exempt.unexpected or exempt.routines:
             risk = f"{exempt.message}, also on a replica or a replaced master, where those writes are lost"
             gaps.append(ReadinessIssue(risk, exempt.fixes))
         if _promises_no_loss(outlook) and any(risk.loses_writes for risk in plan.risks):

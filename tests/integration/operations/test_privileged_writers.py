@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import re
 import threading
 import time
 
@@ -269,5 +270,59 @@ async def test_check_and_the_dry_run_name_the_accounts_and_how_to_restrict_them(
             pytest.raises(pymysql.Error, match="1290"),
         ):
             link.query(f"INSERT INTO app.written VALUES ({time.time_ns()}, 0)")
+    finally:
+        stage.clear()
+
+
+@pytest.mark.parametrize("version", ["", pytest.param("10.5", marks=long), pytest.param("11.8", marks=long)])
+async def test_a_takeover_disconnects_the_callers_of_a_privileged_routine(version, tmp_path_factory):
+    stage = Stage(find_mariadbd(version))
+    try:
+        topology = stage.topology(TopologySpec(1, semi_sync="lossless"))
+        (old, new), write = topology.servers, "INSERT INTO app.t VALUES (1)"
+        old.execute(
+            "GRANT SELECT ON mysql.* TO orchestray",
+            "CREATE TABLE app.t (id INT)",
+            f"CREATE PROCEDURE app.put() {write}",
+            f"CREATE DEFINER = app PROCEDURE app.ordinary() {write}",
+            "CREATE FUNCTION app.pure(s TEXT) RETURNS TEXT DETERMINISTIC RETURN REPLACE(s, 'a', 'b')",
+        )
+        settings = settings_of(topology.accounts.orchestray, old)
+        _, report = await asyncio.to_thread(check, tmp_path_factory.mktemp("check"), settings)
+        assert "problem: any caller of a routine with a privileged definer (procedure app.put)" in report
+        async with operation_runner(topology, tmp_path_factory.mktemp("node")) as run:
+            assert "(procedure app.put)" in str((await run(TAKEOVER, old, new.key, dry_run=True)).plan.notes)
+            with connect(old, topology.accounts.application) as link:
+                assert not (await run(TAKEOVER, old, new.key)).error
+                with pytest.raises(pymysql.OperationalError, match=r"2006|2013"):
+                    link.query("CALL app.put()")
+            new.execute(re.search(r"fix: (ALTER .*)", report)[1])
+            assert "despite" not in str((await run(TAKEOVER, new, old.key, dry_run=True)).plan.notes)
+    finally:
+        stage.clear()
+
+
+@long
+async def test_a_role_that_had_super_before_an_upgrade_counts(mariadbd, tmp_path):
+    stage = Stage(find_mariadbd("10.5"))
+    try:
+        topology = stage.topology(TopologySpec(1))
+        old, new = topology.servers
+        grants = "GRANT SUPER ON *.* TO ops", "GRANT ops TO app", "GRANT SELECT ON mysql.* TO orchestray"
+        old.execute("CREATE ROLE ops", *grants)
+        wait_until(lambda: new.variable("gtid_binlog_pos") == old.variable("gtid_binlog_pos"))
+        for server in (old, new):
+            server.use(mariadbd)
+            server.restart()
+        old.execute("SET GLOBAL read_only = 0")
+        revoke = "REVOKE READ_ONLY ADMIN ON *.* FROM 'ops'"
+        async with operation_runner(topology, tmp_path) as run:
+            assert revoke in str((await run(TAKEOVER, old, new.key, dry_run=True)).plan.notes)
+            with connect(old, topology.accounts.application) as link:
+                assert not (await run(TAKEOVER, old, new.key)).error
+                with pytest.raises(pymysql.OperationalError):
+                    link.query("DO 1")
+            new.execute(revoke)
+            assert "despite" not in str((await run(TAKEOVER, new, old.key, dry_run=True)).plan.notes)
     finally:
         stage.clear()
