@@ -204,6 +204,16 @@ _ROWS = (
     (_Code.ERRANT_GTID, _SERVER, "A replica has transactions that its master lacks.", _REBUILD),
     (_Code.REPLICA_DIFFERS, _SERVER, "A server has skipped a transaction, so its data may differ.", _REBUILD),
     (
+        _Code.UNVERIFIED_TABLES, _SERVER,
+        "An old master crashed with non-transactional tables, whose rows may differ from the master's.",
+        "Compare and correct them, then `orchestray -c untag -i {server} -t unverified-tables`",
+    ),
+    (
+        _Code.EXPOSED_READERS, _SERVER,
+        "Readers of an old master's binary log may have received transactions that the cluster lacks.",
+        "Give each a new snapshot, then `orchestray -c untag -i {server} -t exposed-readers`",
+    ),
+    (
         _Code.RETIRED_REPLICA, _SERVER, "A retired server replicates again, and may acknowledge commits.",
         "`orchestray -c retire -i {server}`",
     ),

@@ -96,6 +96,8 @@ class AnalysisCode(str, Enum):
     REPLICA_STOPPED = "ReplicaStoppedStructureWarning"
     REPLICA_LAGGING = "ReplicaLaggingStructureWarning"
     REPLICA_DIFFERS = "SkippedTransactionStructureWarning"
+    UNVERIFIED_TABLES = "UnverifiedTablesStructureWarning"
+    EXPOSED_READERS = "ExposedReadersStructureWarning"
     NO_SUCCESSOR = "NoSuccessorStructureWarning"
     FAILOVER_BLOCKS_WRITES = "FailoverWouldBlockWritesStructureWarning"
     UNROUTED_MASTER = "MasterNotRoutedStructureWarning"

@@ -48,7 +48,9 @@ class PlannedWork:
         )
         written = _written_replicas(findings) - self.subjects
         for finding in findings:
-            if finding.code in _SIGNS_OF_WRITES and finding.server in written:
+            if finding.code is _Code.EXPOSED_READERS:  # no work on a server repairs its readers
+                is_explained = False
+            elif finding.code in _SIGNS_OF_WRITES and finding.server in written:
                 is_explained = self.is_switching
             elif finding.severity is Severity.CRITICAL:
                 is_paused = master is not None and finding.server == master.key and _is_in_downtime(master)

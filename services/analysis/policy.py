@@ -45,6 +45,8 @@ class AnalysisPolicy:
     recovers_intermediate_master: Callable[[str, str], bool] = match_nothing
     reports_deposed: Callable[[str, str], bool] = match_nothing
     """Returns whether a reachable deposed master is reported in the given cluster (``RejoinPolicy``)."""
+    has_rebuild_hook: Callable[[str, str], bool] = match_nothing
+    """Returns whether the given cluster has ``RebuildProcesses``."""
     returns_replicas: bool = False
     """Whether any cluster automatically re-points replicas that missed a failover (``RejoinPolicy``)."""
     durability: Callable[[str, str], DurabilityPolicy] = _unmanaged_policy

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import NamedTuple
 
+from services.analysis.binlog_sources import why_log_unprotected
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.aliases import REBUILDING
@@ -34,6 +35,8 @@ class ReadVerdict(NamedTuple):
     cluster_id: str
     state: ReadState
     why: str = ""
+    why_no_binlog: str = ""
+    """What keeps readers of the binary log away, in addition to the state."""
 
 
 RETIRED_READER = ReadVerdict("", ReadState.BARRED, "retired")
@@ -49,6 +52,9 @@ class _Memory:
     is_late: bool = False
     target: tuple[float, Instance] | None = None
     """When it was last compared with its master, and the master's state that it must reach to return."""
+
+    why_no_binlog: str | None = None
+    unprotected_at: float | None = None
 
     @property
     def is_serving(self) -> bool:
@@ -72,12 +78,15 @@ class ReaderTracker:
             memory.verdict = _judge(
                 _with_upstream(topology.instances[key], topology, masters), memory, masters, lag_seconds
             )
+            _judge_binlog(topology.instances[key], memory, masters)
         verdicts = {key: memory.verdict for key, memory in self._memory.items() if memory.verdict is not None}
         served = {verdict.cluster_id for verdict in verdicts.values() if verdict.state is ReadState.SERVING}
         for key, verdict in verdicts.items():
             # All of them, because the whole load on one replica would make it lag even more.
             if verdict.state is ReadState.LAGGING and verdict.cluster_id not in served:
                 verdicts[key] = ReadVerdict(verdict.cluster_id, ReadState.SERVING)
+            if why := self._memory[key].why_no_binlog:
+                verdicts[key] = verdicts[key]._replace(why_no_binlog=why)
         return {key: RETIRED_READER for key in retired if key not in topology.instances} | verdicts
 
 
@@ -130,6 +139,20 @@ def _judge(
         is_back = was_away and verdict.why == "not replicating" and not server.sql_delay_seconds
         return ReadVerdict(home, ReadState.LAGGING, "its master is down") if is_back else before
     return _with_hysteresis(server, master, memory, verdict, lag_seconds)
+
+
+def _judge_binlog(server: Instance, memory: _Memory, masters: Mapping[str, Instance | None]) -> None:
+    master = masters.get(server.cluster_id)
+    if master is None or master is server or memory.verdict is None:
+        memory.why_no_binlog = None
+        return
+    why = why_log_unprotected(server, master)
+    if not why or memory.why_no_binlog != "":
+        memory.why_no_binlog, memory.unprotected_at = why, None
+    elif memory.unprotected_at is None or not master.is_last_check_valid:
+        memory.unprotected_at = master.checked_at
+    elif master.checked_at - memory.unprotected_at >= _GRACE_SECONDS:
+        memory.why_no_binlog = why
 
 
 def _with_hysteresis(

@@ -21,11 +21,18 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY
 from services.model.plurals import pluralize
 from services.model.rejoin_state import errant_or_extra_gtids, rebuild_advice
-from services.model.tags import RETIRED, SKIPPED_TRANSACTION
+from services.model.tags import RETIRED, SKIPPED_TRANSACTION, UNVERIFIED_TABLES
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import Topology
 
-__all__ = ["data_findings", "failed_check", "replication_findings", "unreachable_finding"]
+__all__ = [
+    "data_findings",
+    "exposure_finding",
+    "failed_check",
+    "replication_findings",
+    "unreachable_finding",
+    "unverified_tables_finding",
+]
 
 _Code = AnalysisCode
 _CHECK_FAILURES = {
@@ -173,3 +180,26 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
             fix = f"{rebuild_advice(server)}; or, {fix}"
         reason = f"{key} has skipped a transaction, so its data may differ from that of the other servers"
         yield Finding(_Code.REPLICA_DIFFERS, key, reason, fix, label="skipped a transaction")
+
+
+def unverified_tables_finding(server: Instance, *, can_copy: bool) -> Finding:
+    """``can_copy`` is False for a master, and for CLONE, which would leave these tables empty."""
+    key = server.key
+    reason = (
+        f"{key} crashed as the master, and may have kept half a statement in non-transactional tables "
+        f"({server.unverified_tables}), so their rows may differ from those of the other servers"
+    )
+    fix = (
+        "run CHECK TABLE there, and compare CHECKSUM TABLE … EXTENDED on all servers while those tables are "
+        "idle, or use pt-table-checksum; dump and reload on the master any that differ; then run "
+        f"`orchestray -c untag -i {key} -t {UNVERIFIED_TABLES}`"
+    )
+    if can_copy:
+        fix = f"{rebuild_advice(server)}; or {fix}"
+    return Finding(_Code.UNVERIFIED_TABLES, key, reason, fix, label="tables may differ")
+
+
+def exposure_finding(server: Instance) -> Finding:
+    reason = "; ".join(exposure.reason for exposure in server.exposures)
+    fix = "; ".join(exposure.remedy for exposure in server.exposures)
+    return Finding(_Code.EXPOSED_READERS, server.key, reason, fix, label="readers need a new snapshot")

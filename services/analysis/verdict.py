@@ -22,9 +22,11 @@ from services.analysis.report import ReplicationAnalysis
 from services.analysis.routing_findings import routing_findings
 from services.analysis.server_findings import (
     data_findings,
+    exposure_finding,
     failed_check,
     replication_findings,
     unreachable_finding,
+    unverified_tables_finding,
 )
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
@@ -176,6 +178,8 @@ def _server_findings(
 ) -> Iterator[Finding]:
     roots = {tree.master_key for tree in family.trees}
     for server in servers:
+        if server.exposures:
+            yield exposure_finding(server)
         if server.last_check_outcome is CheckOutcome.UNKNOWN or policy.ignores_problems(server.key):
             continue
         if not server.is_last_check_valid:
@@ -183,6 +187,10 @@ def _server_findings(
         elif server.cluster_name == family.cluster.name:
             yield from replication_findings(server, topology, policy)
             yield from data_findings(server, master)
+        if server.unverified_tables and server.is_last_check_valid:
+            cluster = family.cluster
+            has_hook = policy.has_rebuild_hook(cluster.name, cluster.alias)
+            yield unverified_tables_finding(server, can_copy=has_hook and server.key != cluster.master_key)
 
 
 def _without_redundant(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
@@ -12,6 +13,7 @@ from services.changes.runner import ChangeRunner
 from services.changes.saved_transactions import SavedTransactions, SaveError, TransactionSaver, report_saved
 from services.changes.steps.replication_account import ReplicationAccount
 from services.cluster_record.reused_gtids import orphaned_transactions, purged_on
+from services.config.filters import endpoint_matches
 from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
 from services.healing.lost_servers import Loss, read_proof
 from services.host.times import seconds_until, utc_now
@@ -19,6 +21,7 @@ from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.topology.outside_readers import unpolled_replicas
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_gtids import read_binlog_start_gtids
 from services.mysql.catalog import read_catalog
@@ -99,6 +102,8 @@ class Evidence:
     """The tables that the copy will leave empty, or None if they are unknown."""
     start: BinlogCoordinates = NO_COORDINATES
     """Where the first extra transaction begins in the server's own binary logs."""
+    replication_user: str | None = None
+    """The cluster's replication user, or None if the deletion leaves the server's binary logs alone."""
 
 
 class Deletions:
@@ -122,7 +127,7 @@ class Deletions:
     async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> Verdict:
         """Run the delete gate on the evidence and the latest polls. Raises ChangeRefusedError on refusal."""
         facts = await self._current_facts(deletion, view, evidence.facts)
-        verdict = delete_gate(facts)
+        verdict = delete_gate(replace(facts, unpolled_replicas=self.unpolled(deletion, view, evidence)))
         refused = verdict.refused
         if deletion.has_begun:
             if why := why_not_repeat(facts, deletion.approved):
@@ -145,6 +150,15 @@ class Deletions:
             raise RebuildPausedError("; ".join(reasons))
         raise ChangeRefusedError("; ".join(reasons))
 
+    def unpolled(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> tuple[str, ...]:
+        """Return the replicas outside the cluster whose source would lose its binary logs."""
+        if evidence.replication_user is None:
+            return ()
+        (target, _), settings = _target_and_master(deletion, view), self._runner.settings_of(view)
+        filters = (*settings.DiscoveryIgnoreHostnameFilters, *settings.DiscoveryIgnoreReplicaHostnameFilters)
+        is_ignored = partial(endpoint_matches, filters)
+        return unpolled_replicas(target, view.with_strays, evidence.replication_user, is_ignored)
+
     async def examine(
         self,
         deletion: Deletion,
@@ -156,6 +170,8 @@ class Deletions:
     ) -> Evidence:
         """Save extra transactions and collect evidence. With no donor, only the relay log is deleted."""
         evidence = Evidence(facts=await self._current_facts(deletion, view))
+        if deletion.is_rewind or donor != NO_KEY:
+            evidence = replace(evidence, replication_user=account.user if account else "")
         if not deletion.has_begun:
             failover = await read_failover(self._store, deletion.loss)
             evidence = await self._add_failover_history(evidence, deletion, view, failover)
@@ -167,9 +183,7 @@ class Deletions:
             return await self._compare_catalogs(evidence, deletion, view, donor)
         except MySQLError as error:
             problem = f"cannot verify that the copy would be complete: {error}"
-            return Evidence(
-                facts=replace(evidence.facts, copy_problems=(problem,)), files=evidence.files, uncloned=None
-            )
+            return replace(evidence, facts=replace(evidence.facts, copy_problems=(problem,)), uncloned=None)
 
     async def _current_facts(
         self, deletion: Deletion, view: ClusterView, earlier: DeleteFacts | None = None

@@ -13,6 +13,7 @@ from services.model.tags import (
     NEEDS_ACCEPT_LOSS,
     RETIRED,
     SKIPPED_TRANSACTION,
+    UNVERIFIED_TABLES,
     TagTerm,
 )
 from services.mysql.catalog import read_emptied_tables
@@ -66,7 +67,7 @@ async def clear_copying_tag(store: Store, key: InstanceKey) -> None:
 
 async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone: bool) -> str:
     """Remove the tag if the copy is complete. Otherwise return a message for the operator."""
-    for name in (SKIPPED_TRANSACTION, RETIRED, INCOMPLETE_REWIND):
+    for name in (SKIPPED_TRANSACTION, UNVERIFIED_TABLES, RETIRED, INCOMPLETE_REWIND):
         await store.tags.remove(TagTerm(name), key=key)
     value = next((tag.value for tag in await store.tags.tags(key) if tag.name == INCOMPLETE_COPY), _COPYING)
     emptied: tuple[str, ...] | None = None if is_clone else ()

@@ -54,6 +54,7 @@ class Loss:
     recovery_uid: str = ""
     """The uid of the failover that left the server behind, or "" if orchestray did not run one."""
     at: str = ""
+    fenced_at: str = ""
     had: str = ""
     """For a deposed master, its executed GTID set at its last poll as the master."""
 
@@ -69,6 +70,7 @@ async def find_loss(store: Store, server: Instance) -> Loss | None:
                 master=masters[record.cluster_id],
                 recovery_uid=record.recovery_uid,
                 at=record.deposed_at,
+                fenced_at=record.seen_again_at,
                 had=record.executed_gtid_set,
             )
     source = InstanceKey(server.master_key.hostname.removeprefix("//"), server.master_key.port)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import replace
 
 from services.changes.change import Change, ChangeRun, Conclusion, Registration
@@ -20,6 +20,7 @@ from services.healing.deletions import BY_POLICY, Deletion, Deletions
 from services.healing.donors import Donors
 from services.healing.durability_keeper import DurabilityKeeper
 from services.healing.incomplete_copies import clear_copying_tag, update_accept_loss_tag
+from services.healing.leftover_sessions import drop_lingering_dump_threads
 from services.healing.lost_servers import find_former_cluster, find_loss
 from services.healing.rebuild_planner import RebuildPlanner, cluster_id_of_lock_key, rebuild_lock_key
 from services.healing.rebuild_run import APPROVED_KIND, REPEATABLE_KIND, RebuildRun
@@ -39,7 +40,7 @@ from services.model.records.recoveries import (
 )
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
-from services.mysql.session import LeaderLease
+from services.mysql.session import LeaderLease, LeaseEndedError
 from services.operations.operation_change import conclusion_of, hooks_before, load_former_channels
 from services.operations.progress import request_entry, requested_by
 from services.operations.takeover_hooks import takeover_hook_context
@@ -52,6 +53,7 @@ from services.planning.rejoin.rejoin import extra_transactions
 from services.planning.rejoin.rewind import REWIND
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RejoinOptions
+from services.policies.polling import login
 from services.recovery.coordinator import Coordinator
 from services.registrations.own_downtimes import end_downtime
 
@@ -140,7 +142,7 @@ class Rebuilds:
         unchecked = await self._check_prerequisites(planner, lease)
         can_save = False
         if isinstance(planner, RewindPlanner):
-            await self._precheck_rewind(planner, is_confirmed=request.force and not dry_run)
+            await self._precheck_rewind(planner, lease, is_confirmed=request.force and not dry_run)
         else:
             can_save = await self._precheck_delete_gate(planner, unchecked, dry_run=dry_run)
         if dry_run:
@@ -160,9 +162,17 @@ class Rebuilds:
             recovery = await _await_registration(self._runner.start(change, lease))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _precheck_rewind(self, planner: RewindPlanner, *, is_confirmed: bool) -> None:
+    async def _precheck_rewind(
+        self, planner: RewindPlanner, lease: LeaderLease, *, is_confirmed: bool
+    ) -> None:
         """Check every condition now, so that a refusal reaches the caller, who can then choose a copy."""
         evidence = await planner.examine(self.deletions, dry_run=not is_confirmed)
+        is_requested = is_confirmed and not planner.deletion.is_automatic and not self._runner.observes_only
+        if is_requested and self.deletions.unpolled(planner.deletion, planner.view, evidence):
+            credentials = login(self._runner.settings_of(planner.view))
+            with suppress(MySQLError, LeaseEndedError):  # the gate then refuses
+                await drop_lingering_dump_threads(planner.target, credentials, lease)
+            await planner.poll()
         stated = tuple((await planner.decide(self.deletions, evidence)).stated.values())
         directory = self._runner.settings_of(planner.view).saved_transactions_directory()
         saving = f"these transactions are saved first, in {directory} on {self._runner.hostname}"

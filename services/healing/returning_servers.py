@@ -21,10 +21,11 @@ from services.config.settings import values_in_use
 from services.healing.attempts import Attempts
 from services.healing.deletions import BY_POLICY, Deletion, RebuildPausedError, UnclonableError
 from services.healing.failbacks import confirm_failback
+from services.healing.hidden_differences import record_differences
 from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof, was_refetched
 from services.healing.rebuilds import Rebuilds
-from services.healing.rewind_planner import NotRewindableError
-from services.host.times import utc_now
+from services.healing.rewind_planner import NotRewindableError, SessionsRemainError
+from services.host.times import seconds_until, utc_now
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry
@@ -56,6 +57,8 @@ from services.registrations.own_downtimes import end_downtime
 __all__ = ["REJOIN_REQUESTS", "ReturningServers"]
 
 _PAUSED_RETRY_SECONDS = 4.0
+_SESSION_EXIT_SECONDS = 120.0
+"""How long after the fence a copy is put off for a rewind that waits for killed sessions."""
 _MAX_REMEMBERED = 200
 _AUTOMATIC = frozenset({"auto", "rebuild"})
 _ERRANT_GTID_OPERATIONS = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
@@ -97,7 +100,9 @@ class ReturningServers:
             if not instance.read_only and await self._accept_failback(instance, lease):
                 return
             examine = partial(record_proof, self._store, instance, lease.term, views=self._observer)
-            message = await fence_deposed(instance, login(self._settings()), lease, self._store, examine)
+            credentials = login(self._settings())
+            compare = partial(record_differences, self._store, self._observer, credentials, instance)
+            message = await fence_deposed(instance, credentials, lease, self._store, examine, compare=compare)
         finally:
             self._fencing.discard(key)
         if message:
@@ -280,6 +285,11 @@ class ReturningServers:
         try:
             request = OperationRequest(name=REWIND, key=key, force=True, by=BY_POLICY)
             await self._rebuilds.request(request, lease, is_automatic=True)
+        except SessionsRemainError as error:
+            is_overdue = not loss.fenced_at or -seconds_until(loss.fenced_at) > _SESSION_EXIT_SECONDS
+            if not is_overdue or self._runner.settings_of(view).RejoinPolicy != "rebuild":
+                raise RebuildPausedError(str(error)) from None
+            return False
         except NotRewindableError as error:
             self._not_rewindable.append((key, loss.recovery_uid, server.started_at))
             await self._report_once(str(error), key, view.cluster.name)

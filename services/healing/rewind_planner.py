@@ -9,6 +9,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.rewinding import prepare_undo
 from services.healing.deletions import Deletions, Evidence
 from services.healing.failover_history import read_failover
+from services.healing.leftover_sessions import why_sessions_remain
 from services.healing.rebuild_planner import RebuildPlanner
 from services.model.coordinates import NO_COORDINATES
 from services.model.instance import Instance
@@ -17,13 +18,14 @@ from services.model.plurals import pluralize
 from services.model.rejoin_state import rebuild_advice
 from services.mysql.errors import MySQLError
 from services.planning.plan import Plan, Refusal
+from services.planning.rejoin.delete_evidence import has_restarted_since
 from services.planning.rejoin.delete_gate import Condition, Verdict
 from services.planning.rejoin.rewind import REWIND, plan_rewind, why_crash_unsafe
 from services.planning.step_kinds import StepKind
 from services.policies.operations import operation_policy
 from services.policies.polling import login
 
-__all__ = ["NotRewindableError", "RewindPlanner"]
+__all__ = ["NotRewindableError", "RewindPlanner", "SessionsRemainError"]
 
 _ALWAYS_NEEDED = (Condition.SAVED, Condition.RECORDED_SERVER)
 """The conditions of the delete gate that a requested rewind needs too."""
@@ -33,9 +35,14 @@ class NotRewindableError(ChangeRefusedError):
     """Raised when a condition of the rewind fails, so that the server needs a copy."""
 
 
+class SessionsRemainError(ChangeRefusedError):
+    """Raised while killed sessions are still exiting, for example by rolling back a large transaction."""
+
+
 class RewindPlanner(RebuildPlanner):
     undone = ""
     """The transactions, tables and rows that the rewind undoes, once `examine` has read them."""
+    has_restarted = True
     _start = NO_COORDINATES
 
     async def _plan_with_donor(self, donor: InstanceKey) -> Plan:
@@ -55,6 +62,10 @@ class RewindPlanner(RebuildPlanner):
             failover.decision.frozen.failed if failover and is_master else None, target
         ):
             raise self._refusal(why)
+        assert failover is not None
+        self.has_restarted = has_restarted_since(failover.decision.frozen.failed, target)
+        if not self.has_restarted:
+            await self._await_killed_sessions()
         evidence = await deletions.examine(self.deletion, self.view, NO_KEY, self.account, dry_run=dry_run)
         if evidence.facts.save_error or evidence.facts.reused:
             why = evidence.facts.save_error or "the master may have reused their GTIDs"
@@ -76,9 +87,20 @@ class RewindPlanner(RebuildPlanner):
         self.plan = replace(self.plan, notes=(f"it undoes {self.undone}", *self.plan.notes))
         return evidence
 
+    async def _await_killed_sessions(self) -> None:
+        try:
+            why = await why_sessions_remain(self.target, login(self._runner.settings_of(self.view)))
+        except MySQLError as error:
+            why = str(error)
+        if why:
+            raise SessionsRemainError(f"{self.target} cannot be rewound yet: {why}")
+        await self.make_plan()
+
     async def decide(self, deletions: Deletions, evidence: Evidence) -> Verdict:
         """Run the delete gate on the latest polls. Raises ChangeRefusedError."""
         verdict = await deletions.decide(self.deletion, self.view, evidence)
+        if why := verdict.stated.get(Condition.NO_REPLICAS):  # a copy would do the same harm
+            raise ChangeRefusedError(f"{self.target} cannot be rewound: {why}")
         if failed := [
             verdict.stated[condition] for condition in _ALWAYS_NEEDED if condition in verdict.stated
         ]:

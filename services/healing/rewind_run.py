@@ -19,6 +19,7 @@ from services.changes.step_errors import ServerFailedError, StepFailedError
 from services.healing.deletions import Deletions
 from services.healing.donors import Donors
 from services.healing.incomplete_copies import clear_rewinding_tags, mark_rewinding
+from services.healing.leftover_sessions import end_client_sessions
 from services.healing.rebuild_run import APPROVED_KIND, RebuildRun
 from services.healing.rewind_planner import RewindPlanner
 from services.host.times import utc_now
@@ -26,6 +27,7 @@ from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
 from services.model.rejoin_state import rebuild_command
 from services.model.topology.aliases import REBUILDING
+from services.mysql.errors import MySQLError
 from services.mysql.session import LeaseEndedError
 from services.planning.operations.control_replication import disable_source_step
 from services.planning.plan import Step
@@ -141,6 +143,8 @@ class RewindRun(RebuildRun):
 
     async def _begin(self) -> None:
         planner = self._rewinder
+        if not planner.has_restarted:
+            await self._end_sessions()
         await planner.make_plan()
         evidence = await planner.examine(self._deletions, dry_run=False)
         examined = self._step(StepKind.UNDO_TRANSACTIONS).options
@@ -159,6 +163,19 @@ class RewindRun(RebuildRun):
             await self._bar_server()
         for text in (f"undoing {planner.undone}", *verdict.stated.values()):
             await self._run.journal.note(text)
+
+    async def _end_sessions(self) -> None:
+        """Make sure that no session from before the fence is left, whoever set the server read-only."""
+        try:
+            why = await end_client_sessions(
+                await self._env.sessions.on(self._planner.target), self._env.login
+            )
+        except MySQLError as error:
+            why = str(error)
+        finally:
+            await self._env.sessions.close()
+        if why:
+            raise ChangeRefusedError(why)
 
     async def _bar_server(self) -> None:
         store, key = self._runner.store, self._planner.target

@@ -17,6 +17,7 @@ from services.model.master_settings import SettingValues
 from services.model.records.cluster_record import NO_CLUSTER_RECORD, ClusterKind, ClusterRecord, WriteState
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
+from services.model.records.exposure import Exposure
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
@@ -114,6 +115,7 @@ class Instance(Value, frozen=True, kw_only=True):
     sync_binlog: int | None = None
     master_settings: SettingValues | None = None  # None if they were never read
     system_utc_offsets: str = ""  # of the system time zone, in January and in July: UTC+01:00/+02:00
+    may_reorder_commits: bool = False  # parallel appliers without replica_preserve_commit_order
     accepts_newer_source: bool = True  # replica_allow_higher_version_source
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server
@@ -269,6 +271,8 @@ class Instance(Value, frozen=True, kw_only=True):
     has_incomplete_copy: bool = False  # tagged INCOMPLETE_COPY
     is_half_rewound: bool = False  # tagged INCOMPLETE_REWIND
     has_skipped_transaction: bool = False  # tagged SKIPPED_TRANSACTION
+    unverified_tables: str = ""  # the value of the tag UNVERIFIED_TABLES
+    exposures: tuple[Exposure, ...] = ()  # its own and, on a master, those of forgotten servers
     is_retired: bool = False  # tagged RETIRED
     is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
@@ -307,6 +311,11 @@ class Instance(Value, frozen=True, kw_only=True):
         """Return the replication lag in seconds beyond the configured delay, or None if it is unknown."""
         lag = self.replication_lag_seconds
         return None if lag is None else max(0, lag - self.sql_delay_seconds)
+
+    @property
+    def may_have_other_rows(self) -> bool:
+        """Return whether a tag says that its rows may differ from those of a server with the same GTIDs."""
+        return self.has_skipped_transaction or bool(self.unverified_tables)
 
     @property
     def needs_channel_name(self) -> bool:

@@ -14,6 +14,6 @@ def pluralize(number: int, singular: str, plural: str = "") -> str:
     return f"{number:,} {singular if number == 1 else plural or singular + 's'}"
 
 
-def name_list(names: Sequence[object]) -> str:
-    more = len(names) - _MAX_LISTED
-    return ", ".join(map(str, names[:_MAX_LISTED])) + (f" and {more} more" if more > 0 else "")
+def name_list(names: Sequence[object], limit: int = _MAX_LISTED) -> str:
+    more = len(names) - limit
+    return ", ".join(map(str, names[:limit])) + (f" and {more} more" if more > 0 else "")

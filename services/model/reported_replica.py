@@ -21,3 +21,6 @@ class DumpThread(Value, frozen=True, order=True):
 
     host: str
     user: str
+
+    def __str__(self) -> str:
+        return f"{self.user}@{self.host}"

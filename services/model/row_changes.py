@@ -28,6 +28,8 @@ class RowChange:
     """The event that describes the table's columns, without its checksum."""
     before: Image | None
     after: Image | None
+    logs_cascades: bool = False
+    """Whether the event says that any child rows that a foreign key changed are in the log too."""
 
 
 @dataclass(frozen=True, slots=True)

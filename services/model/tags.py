@@ -19,11 +19,13 @@ from services.model.keys import InstanceKey
 from services.model.records.registrations import InstanceTag
 
 __all__ = [
+    "EXPOSED_READERS",
     "INCOMPLETE_COPY",
     "INCOMPLETE_REWIND",
     "NEEDS_ACCEPT_LOSS",
     "RETIRED",
     "SKIPPED_TRANSACTION",
+    "UNVERIFIED_TABLES",
     "InvalidTagError",
     "TagTerm",
     "matching_servers",
@@ -39,6 +41,10 @@ NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
 """The tag of a server whose rebuild was last refused because CLONE would leave tables empty."""
 SKIPPED_TRANSACTION = "differs-from-master"
 """The tag of a replica that has skipped a transaction. It is no donor, and the last to be promoted."""
+UNVERIFIED_TABLES = "unverified-tables"
+"""The tag of an old master that crashed with non-transactional tables, which its value names."""
+EXPOSED_READERS = "exposed-readers"
+"""The tag of an old master whose binary log readers may have received transactions that were then lost."""
 RETIRED = "retired"
 """The tag of a server that was removed for good. It is rediscovered only if it replicates again."""
 _NEGATION_PREFIXES = ("~", "!")

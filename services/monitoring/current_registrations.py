@@ -11,6 +11,7 @@ from services.host.times import add_seconds, seconds_until
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
+from services.model.records.exposure import Exposure
 from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 from services.monitoring.inventory import Inventory
 from services.store.durability_records import Records
@@ -47,6 +48,9 @@ class CurrentRegistrations:
     """Servers on which CLONE would leave tables empty."""
     differing: frozenset[InstanceKey] = frozenset()
     """Servers that have skipped a transaction."""
+    unverified: Mapping[InstanceKey, str] = field(default_factory=dict)
+    """The names of the tables that a crash may have changed, by server."""
+    exposures: tuple[Exposure, ...] = ()
     half_rewound: frozenset[InstanceKey] = frozenset()
     retired: frozenset[InstanceKey] = frozenset()
     unrouted: frozenset[InstanceKey] = frozenset()
@@ -77,6 +81,9 @@ class CurrentRegistrations:
         inventory.retired = retired = frozenset(map(resolve, self.retired))
         half_rewound = set(map(resolve, self.half_rewound))
         keys |= self.backends | differing | half_rewound | retired | self.unrouted
+        unverified = {resolve(key): tables or "unknown" for key, tables in self.unverified.items()}
+        exposures = self._exposures_by_server(inventory)
+        keys.update(unverified, exposures)
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -89,6 +96,8 @@ class CurrentRegistrations:
                 "holds_backend": key in self.backends,
                 "has_incomplete_copy": key in incomplete,
                 "has_skipped_transaction": key in differing,
+                "unverified_tables": unverified.get(key, ""),
+                "exposures": exposures.get(key, ()),
                 "is_half_rewound": key in half_rewound,
                 "is_retired": key in retired,
                 "is_unrouted": key in self.unrouted,
@@ -100,6 +109,18 @@ class CurrentRegistrations:
             if _differs(instance, wanted) or has_begun != (key in downtimes):
                 began = _downtime_start(downtimes[key]) if key in downtimes else None
                 inventory.set_registered(key, **wanted, downtimed_at=began)
+
+    def _exposures_by_server(self, inventory: Inventory) -> dict[InstanceKey, tuple[Exposure, ...]]:
+        """The readers outlast a forgotten server, so its cluster's master then carries their warning."""
+        found: dict[InstanceKey, tuple[Exposure, ...]] = {}
+        for exposure in self.exposures:
+            key = inventory.names.resolve(exposure.server)
+            if key not in inventory.instances:
+                trees = inventory.topology(time.monotonic()).clusters
+                own = (tree for tree in trees if tree.id == exposure.cluster_id and not tree.is_fragment)
+                key = next((tree.master_key for tree in own), key)
+            found[key] = (*found.get(key, ()), exposure)
+        return found
 
     def _durability_of_masters(self, inventory: Inventory) -> Records:
         return {

@@ -32,6 +32,7 @@ _NOT_STORED = frozenset(
         "binlog_readers", "missing_feature_privileges", "lacks_clone_plugin", "is_unlisted_new",
         "has_booted_as_source",
         "cluster_record",  # stored per cluster
+        "exposures",  # stored with their tag
         "holds_backend",  # differs between nodes
     }
 )  # fmt: skip

@@ -102,6 +102,8 @@ def _is_registered(instance: Instance) -> bool:
         or instance.holds_backend
         or instance.has_incomplete_copy
         or instance.has_skipped_transaction
+        or instance.unverified_tables
+        or instance.exposures
         or instance.is_half_rewound
         or instance.is_retired
         or instance.is_unrouted

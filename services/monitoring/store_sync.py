@@ -14,11 +14,13 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.tags import (
+    EXPOSED_READERS,
     INCOMPLETE_COPY,
     INCOMPLETE_REWIND,
     NEEDS_ACCEPT_LOSS,
     RETIRED,
     SKIPPED_TRANSACTION,
+    UNVERIFIED_TABLES,
 )
 from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
@@ -30,12 +32,21 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.lost_server_downtimes import update_lost_downtimes
 from services.monitoring.measuring.samples import Samples
 from services.store.errors import StoreError
+from services.store.exposures import read_exposures
 from services.store.store import Store
 
 __all__ = ["StoreSync"]
 
 _log = structlog.get_logger(__name__)
-_EFFECTIVE_TAGS = INCOMPLETE_COPY, NEEDS_ACCEPT_LOSS, SKIPPED_TRANSACTION, RETIRED, INCOMPLETE_REWIND
+_EFFECTIVE_TAGS = (
+    INCOMPLETE_COPY,
+    NEEDS_ACCEPT_LOSS,
+    SKIPPED_TRANSACTION,
+    RETIRED,
+    INCOMPLETE_REWIND,
+    UNVERIFIED_TABLES,
+    EXPOSED_READERS,
+)
 _UNROUTED_SECONDS = 10.0
 """How long the gateway's report of unrouted servers holds. It is repeated while there are any."""
 _WRITE_LAG_TOLERANCE = 20
@@ -205,18 +216,19 @@ class StoreSync:
             self.clusters.read(),
             CurrentRegistrations.read(store.registrations, utc_now()),
             store.durability.load(),
-            asyncio.gather(*map(store.tags.keys_with, _EFFECTIVE_TAGS)),
+            store.tags.values_of(*_EFFECTIVE_TAGS),
         )
-        incomplete, unclonable, differing, retired, half_rewound = tagged
         watched = () if self._in_raft else self._inventory.instances.values()
         registrations = replace(
             registrations,
             durability=durability,
-            incomplete=incomplete,
-            unclonable=unclonable,
-            differing=differing,
-            retired=retired,
-            half_rewound=half_rewound,
+            incomplete=frozenset(tagged[INCOMPLETE_COPY]),
+            unclonable=frozenset(tagged[NEEDS_ACCEPT_LOSS]),
+            differing=frozenset(tagged[SKIPPED_TRANSACTION]),
+            retired=frozenset(tagged[RETIRED]),
+            half_rewound=frozenset(tagged[INCOMPLETE_REWIND]),
+            unverified=tagged[UNVERIFIED_TABLES],
+            exposures=await read_exposures(store, tagged[EXPOSED_READERS]),
             backends=store.database.watched_among(watched),
         )
         if self.is_leader:

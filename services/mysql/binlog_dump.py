@@ -59,6 +59,7 @@ class DumpResult:
     commit_groups: int | None = None
     start: BinlogCoordinates = NO_COORDINATES
     """Where the first of the transactions begins."""
+    tables: tuple[str, ...] = ()
 
 
 async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRequest:
@@ -158,6 +159,7 @@ async def dump_transactions(
         share_a_connection=copier.clients.share_a_connection,
         commit_groups=copier.clients.commit_groups,
         start=copier.start,
+        tables=tuple(map(str, sorted(copier.tables))),
     )
 
 

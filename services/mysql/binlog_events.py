@@ -9,16 +9,18 @@ from collections.abc import Callable
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
+from services.model.row_changes import TableName
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_clients import ClientTracker
 from services.mysql.row_events import has_checksum
+from services.mysql.row_images import Cursor, read_table_name
 
 __all__ = ["TooLargeError", "TransactionCopier", "encode_gtids"]
 
 _MAGIC = b"\xfebin"
 _HEADER = struct.Struct("<IBI")  # timestamp, type, server id
 _END_POSITION, _BODY = 13, 19
-_ROTATE = 4
+_ROTATE, _TABLE_MAP = 4, 19
 _FORMAT, _GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID = 15, 33, 34, 42, 162
 _OUTSIDE_TRANSACTIONS = frozenset({3, 4, 27, 35, 41, 161, 163, 164})
 """Event types: stop, rotate, heartbeats, a file's initial GTID state, checkpoints and start of encryption."""
@@ -34,6 +36,8 @@ class TransactionCopier:
     def __init__(self, wanted: TransactionSet, write: Callable[[bytes], object], max_bytes: int) -> None:
         self.count = self.last_timestamp = 0
         self.clients = ClientTracker()
+        self.tables: set[TableName] = set()
+        """The tables of uncompressed row events."""
         self._wanted, self._write, self._bytes_left = wanted, write, max_bytes
         self._pending, self._format = _MAGIC, b""
         self._is_copying, self._file = False, ""
@@ -69,6 +73,8 @@ class TransactionCopier:
         if not self._is_copying or kind in _OUTSIDE_TRANSACTIONS:
             return
         self.clients.feed(event)
+        if kind == _TABLE_MAP:
+            self.tables.add(read_table_name(Cursor(event, _BODY + 8)))
         self.last_timestamp = max(self.last_timestamp, timestamp)
         data, self._pending, self._format = self._pending + self._format + event, b"", b""
         self._bytes_left -= len(data)

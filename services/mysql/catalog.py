@@ -17,10 +17,19 @@ from services.mysql.literals import quoted_file
 from services.mysql.privileges import SHOW_GRANTS, is_granted, sees_all_tables
 from services.planning.rejoin.copy_checks import Catalog
 
-__all__ = ["SCHEMA_QUERIES", "is_known_empty", "read_catalog", "read_emptied_tables", "user_schemas"]
+__all__ = [
+    "IN_USER_SCHEMA",
+    "SCHEMA_QUERIES",
+    "is_known_empty",
+    "read_catalog",
+    "read_emptied_tables",
+    "read_nontransactional_tables",
+    "user_schemas",
+]
 
 SCHEMA_QUERIES = (SHOW_GRANTS, "SHOW DATABASES")
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
+IN_USER_SCHEMA = f"TABLE_SCHEMA NOT IN {tuple(sorted(_SYSTEM_SCHEMAS))}"
 _SHOW_ALL_SCHEMAS = ("SHOW DATABASES", "SHOW VIEW", "SELECT", "EVENT")
 
 _CONNECT_SECONDS = 5.0
@@ -43,6 +52,7 @@ _ROW_COUNTS = (
     "FROM information_schema.TABLES WHERE ENGINE IN ('MyISAM', 'ARCHIVE')"
 )
 _WITHOUT_OWN_ROWS = frozenset({"BLACKHOLE", "FEDERATED", "MRG_MYISAM"})
+_TRANSACTIONAL = "SELECT ENGINE AS engine FROM information_schema.ENGINES WHERE TRANSACTIONS = 'YES'"
 _LOG_TABLES = frozenset({"mysql.general_log", "mysql.slow_log"})
 _INTERNAL = re.compile(r"/(#sql|fts_[0-9a-f]{16}_)", re.IGNORECASE)
 _TABLE_FILES = (
@@ -114,6 +124,25 @@ async def read_emptied_tables(key: InstanceKey, login: Login) -> tuple[str, ...]
     """Return the tables that the server's last clone left empty, or None if they cannot be determined."""
     async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
         return await _emptied_tables(connection)
+
+
+async def read_nontransactional_tables(key: InstanceKey, login: Login) -> tuple[frozenset[str], bool]:
+    """Return the user tables in which a crash can leave half a statement, and whether the list is complete.
+
+    MEMORY tables are omitted, because every restart empties them. Raises MySQLError.
+    """
+    async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
+        grants, engines, tables = await connection.query(
+            f"{SHOW_GRANTS}; {_TRANSACTIONAL}; {_TABLES} AND {IN_USER_SCHEMA} AND NOT ENGINE <=> 'InnoDB'",
+            timeout=_READ_SECONDS,
+        )
+        safe = {"MEMORY", *_WITHOUT_OWN_ROWS, *(row["engine"].upper() for row in engines)}
+        names = frozenset(row["name"] for row in tables if (row["engine"] or "").upper() not in safe)
+        if sees_all_tables(grants):
+            return names, True
+        files = (PurePosixPath(row["file"]) for row in await _fetch_optional(connection, _TABLE_FILES))
+    data = (file for file in files if file.suffix != ".sdi" and file.parent.name not in _SYSTEM_SCHEMAS)
+    return names | _table_names([f"{file.parent.name}/{file.stem}" for file in data]), False
 
 
 def user_schemas(grants: list[Row], databases: list[Row]) -> tuple[list[str], bool]:

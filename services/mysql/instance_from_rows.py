@@ -97,7 +97,14 @@ def apply_master_settings(instance: Instance, variables: Sequence[Row]) -> Insta
     values = dict(named_values(variables))
     if instance.system_utc_offsets:  # MariaDB keeps the name from its start, such as CET or CEST
         values["system_time_zone"] = instance.system_utc_offsets
-    return with_fields(instance, {"master_settings": setting_values(values)})
+    workers, keeps_order = (
+        values.get(f"replica_{name}") or values.get(f"slave_{name}")
+        for name in ("parallel_workers", "preserve_commit_order")
+    )
+    may_reorder = keeps_order == "OFF" and workers not in ("0", "1")
+    return with_fields(
+        instance, {"master_settings": setting_values(values), "may_reorder_commits": may_reorder}
+    )
 
 
 def apply_semi_sync(instance: Instance, variables: Iterable[Row], status: Iterable[Row]) -> Instance:

@@ -41,22 +41,31 @@ _PLUGIN_VARIABLES = (
     f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}', "
     f"'{NEWER_SOURCE}', '{CLONE_VARIABLE}')"
 )
-_MASTER_SETTINGS = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES}"
+_COMMIT_ORDER = (
+    "replica_parallel_workers", "replica_preserve_commit_order",
+    "slave_parallel_workers", "slave_preserve_commit_order",
+)  # fmt: skip
+_MASTER_SETTINGS = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES + _COMMIT_ORDER}"
 """Unlike a SELECT, it does not fail on a version that lacks one of the variables."""
 CLOSING_SETTINGS_QUERY = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {CLOSING_NAMES}"
-READER_COUNTS = ("Slave_connections", "Slaves_connected")
-"""MariaDB status counters: replica connections since startup, and currently connected replicas."""
+READER_COUNTS = ("Slave_connections", "Slaves_connected", "Threads_connected")
+"""The MariaDB status counters that change when a client of the binary log comes or goes."""
 REFUSED_CONNECTIONS = "Connection_errors_max_connections"
 """The number of connections refused because of ``max_connections``. Other refusals are not counted."""
 GALERA_PROVIDER = "wsrep_provider_name"
 _STATUS = (
     r"SHOW GLOBAL STATUS WHERE Variable_name LIKE 'Rpl\_semi\_sync\_%' "
-    f"OR Variable_name IN ('Uptime', '{REFUSED_CONNECTIONS}', '{GALERA_PROVIDER}'{{}})"
+    f"OR Variable_name IN ('Uptime', '{REFUSED_CONNECTIONS}', '{GALERA_PROVIDER}'){{}}"
 )
 _EVENTS = (
     "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'"
 )
-_WITH_READERS = "".join(f", '{name}'" for name in READER_COUNTS)
+_WITH_READERS = (
+    f" OR Variable_name IN {READER_COUNTS[:2]} OR (Variable_name = '{READER_COUNTS[2]}' "
+    "AND LENGTH(Value) < 4 AND CONCAT(@@global.read_only) IN ('0', 'OFF'))"
+)
+"""A reader that does not register changes only the last counter. That matters on a writable server, and is
+worth a process list while the server has fewer than 1,000 sessions."""
 
 
 class Topic(str, Enum):

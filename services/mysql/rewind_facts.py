@@ -2,26 +2,38 @@
 
 from __future__ import annotations
 
+import re
+from collections import defaultdict
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import replace
 
 from services.model.abilities import Feature
 from services.model.row_changes import TableName
 from services.model.versions import Version
+from services.mysql.catalog import IN_USER_SCHEMA
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.literals import quoted_text
 from services.mysql.privileges import SHOW_GRANTS, account_of, missing_feature_privileges, sees_all_tables
-from services.planning.rejoin.rewind_checks import ForeignKey, ServerFacts, Table
+from services.planning.rejoin.expressions import Expression
+from services.planning.rejoin.rewind_checks import ServerFacts
+from services.planning.rejoin.rewind_tables import ForeignKey, Table
 
 __all__ = ["count_open_transactions", "read_rewind_facts"]
 
 _SECONDS = 30.0
 _OTHER_ENGINES = (
     "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name FROM information_schema.TABLES "
-    "WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') "
-    "AND TABLE_TYPE <> 'VIEW' AND NOT ENGINE <=> 'InnoDB' LIMIT 10"
+    f"WHERE {IN_USER_SCHEMA} AND TABLE_TYPE <> 'VIEW' AND NOT ENGINE <=> 'InnoDB' LIMIT 10"
 )
+_COLUMNS = (
+    "COLUMN_NAME AS name, COLUMN_KEY AS role, DATA_TYPE AS type, COLUMN_TYPE AS whole, "
+    "GENERATION_EXPRESSION AS formula"
+)
+_UNSUPPORTED_TYPE = re.compile(r"(COMPRESSED|mariadb-5\.3|5\.5 binary format) ?\*/$")
+_FRESH_STATISTICS = "SET autocommit = 1 /*!80003 , information_schema_stats_expiry = 0 */"
+"""MySQL 8 would otherwise return the estimate of up to a day ago."""
 _FOREIGN_KEYS = (
     "SELECT ID AS id, REF_NAME AS parent, TYPE AS actions FROM information_schema.{list} WHERE TYPE & 15; "
     "SELECT ID AS id, REF_COL_NAME AS name FROM information_schema.{list}_COLS"
@@ -38,8 +50,8 @@ async def count_open_transactions(connection: Connection) -> int:
     return int(row["count"])
 
 
-async def read_rewind_facts(connection: Connection, names: Collection[TableName]) -> ServerFacts:
-    """Read the facts about the server and these tables. Raises MySQLError."""
+async def read_rewind_facts(connection: Connection, names: Collection[TableName] | None) -> ServerFacts:
+    """Read the facts about the server and these tables, or all user tables for None. Raises MySQLError."""
     rows, grants = await connection.query(f"SHOW GLOBAL VARIABLES; {SHOW_GRANTS}", timeout=_SECONDS)
     variables = {str(row["Variable_name"]): str(row["Value"]) for row in rows}
     version, facts = variables["version"], ServerFacts(variables=variables)
@@ -58,38 +70,76 @@ async def read_rewind_facts(connection: Connection, names: Collection[TableName]
         for name, value in variables.items()
         if name.startswith("replicate_") and name.endswith(("_db", "_table"))
     )
-    tables = {name: await _read_table(connection, name, version) for name in names}
+    tables: dict[TableName, Table] = {}
+    for condition in [IN_USER_SCHEMA] if names is None else map(_is_table, names):
+        tables |= await _read_tables(connection, condition, version)
     return replace(
         facts,
         has_filters=bool(status["Binlog_Do_DB"] or status["Binlog_Ignore_DB"]) or has_replication_filters,
         prepared_xa=len(prepared),
         open_transactions=await count_open_transactions(connection),
         other_engines=tuple(str(row["name"]) for row in others),
-        tables={name: table for name, table in tables.items() if table is not None},
+        tables=tables,
         foreign_keys=_foreign_keys(keys, columns),
     )
 
 
-async def _read_table(connection: Connection, name: TableName, version: str) -> Table | None:
-    where = f"WHERE TABLE_SCHEMA = {quoted_text(name.schema)} AND TABLE_NAME = {quoted_text(name.name)}"
-    has_functional = not dialect_for(version).mariadb and Version.parse(version).numbers >= (8, 0, 13)
-    kinds, columns, indexes = await connection.query(
-        f"SELECT TABLE_TYPE AS kind FROM information_schema.TABLES {where}; "
-        "SELECT COLUMN_NAME AS name, COLUMN_KEY AS role, DATA_TYPE AS type, GENERATION_EXPRESSION AS formula "
-        f"FROM information_schema.COLUMNS {where} ORDER BY ORDINAL_POSITION; "
-        f"SELECT {'EXPRESSION' if has_functional else 'NULL'} AS formula "
-        f"FROM information_schema.STATISTICS {where}",
+def _is_table(name: TableName) -> str:
+    return f"TABLE_SCHEMA = {quoted_text(name.schema)} AND TABLE_NAME = {quoted_text(name.name)}"
+
+
+async def _read_tables(connection: Connection, condition: str, version: str) -> dict[TableName, Table]:
+    """Read the definitions of the InnoDB tables that meet the condition. No table's rows are read."""
+    release = () if dialect_for(version).mariadb else Version.parse(version).numbers
+
+    async def select(columns: str, view: str, more: str) -> dict[TableName, list[Row]]:
+        (rows,) = await connection.query(
+            f"SELECT TABLE_SCHEMA AS db, TABLE_NAME AS tbl, {columns} FROM information_schema.{view} "
+            f"WHERE {condition} {more}",
+            timeout=_SECONDS,
+        )
+        grouped = defaultdict[TableName, list[Row]](list)
+        for row in rows:
+            grouped[TableName(_text(row["db"]), _text(row["tbl"]))].append(row)
+        return grouped
+
+    kinds = await select("TABLE_TYPE AS kind", "TABLES", "AND ENGINE = 'InnoDB'")
+    columns, indexes = await select(_COLUMNS, "COLUMNS", "ORDER BY ORDINAL_POSITION"), {}
+    if release >= (8, 0, 13):
+        indexes = await select("EXPRESSION AS formula, '' AS type", "STATISTICS", "AND EXPRESSION <> ''")
+    tables = {}
+    for name in kinds.keys() & columns.keys():
+        own = columns[name]
+        has_key = any(_text(column["role"]) == "PRI" for column in own)
+        formulas = (row for row in (*own, *indexes.get(name, ())) if row["formula"])
+        tables[name] = Table(
+            _text(kinds[name][0]["kind"]),
+            {_text(column["name"]).lower(): _text(column["type"]) for column in own},
+            has_key,
+            tuple(_expression(row, is_escaped=release >= (8,)) for row in formulas),
+            has_unsupported_type=any(_UNSUPPORTED_TYPE.search(_text(column["whole"])) for column in own),
+            rows=0 if has_key else await _estimate_rows(connection, name),
+        )
+    return tables
+
+
+def _expression(row: Row, *, is_escaped: bool) -> Expression:
+    """Undo what MySQL 8 does to the text: it escapes it once more, and encodes it as UTF-8 twice."""
+    text = _text(row["formula"])
+    if is_escaped:
+        text = re.sub(r"\\([\\'])", r"\1", text)
+        with suppress(UnicodeError):
+            text = text.encode("latin-1").decode()
+    return Expression(text, _text(row["type"]))
+
+
+async def _estimate_rows(connection: Connection, name: TableName) -> int:
+    *_, rows = await connection.query(
+        f"{_FRESH_STATISTICS}; SELECT TABLE_ROWS AS count FROM information_schema.TABLES "
+        f"WHERE {_is_table(name)}",
         timeout=_SECONDS,
     )
-    if len(kinds) != 1 or not columns:
-        return None
-    return Table(
-        _text(kinds[0]["kind"]),
-        tuple(_text(column["name"]) for column in columns),
-        has_key=any(_text(column["role"]) == "PRI" for column in columns),
-        timestamps=tuple(_text(column["name"]) for column in columns if _text(column["type"]) == "timestamp"),
-        expressions=tuple(_text(row["formula"]) for row in (*columns, *indexes) if row["formula"]),
-    )
+    return max((int(row["count"] or 0) for row in rows), default=0)
 
 
 def _text(value: object) -> str:

@@ -11,10 +11,10 @@ import itertools
 import struct
 import uuid
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from services.model.row_changes import RowChange, Transaction
+from services.model.row_changes import RowChange, TableName, Transaction
 from services.mysql.row_images import (
     Cursor,
     TableMap,
@@ -47,6 +47,8 @@ _REFUSED = {
 _PAYLOAD_END, _PAYLOAD_COMPRESSION = 0, 2
 _ZSTD, _UNCOMPRESSED = 0, 255
 _ENDS_STATEMENT, _NO_FOREIGN_KEY_CHECKS = 1, 2
+_SQL_FOREIGN_KEYS = 16
+"""From MySQL 9.6, this flag marks rows that were written without ``innodb_native_foreign_keys``."""
 _EVENT_BYTES = 8192
 """An undo event takes further rows up to this size, as the servers' own events do."""
 
@@ -146,7 +148,8 @@ class _Parser:
             )
 
     def _read_rows(self, kind: int, body: Cursor) -> None:
-        table_id, _ = body.unsigned(6), body.take(2)
+        table_id, flags = body.unsigned(6), body.unsigned(2)
+        logs_cascades = kind in _V2_ROWS and bool(flags & _SQL_FOREIGN_KEYS)
         if kind in _V2_ROWS:
             body.take(body.unsigned(2) - 2)  # partition numbers, which an applier does not use
         if table_id not in self._tables:
@@ -160,7 +163,7 @@ class _Parser:
             raise self._refusal(f"lacks some columns of {table.table} (binlog_row_image)")
         while not body.is_at_end:
             before, after = (read_image(body, table) if has else None for has in (has_before, has_after))
-            self._changes.append(RowChange(table.table, table_map, before, after))
+            self._changes.append(RowChange(table.table, table_map, before, after, logs_cascades))
             self._rows += 1
             if self._rows > self._max_rows:
                 raise UnreadableEventError(f"the transactions change more than {self._max_rows} rows")
@@ -190,7 +193,9 @@ def decompress_payload(event: bytes, max_bytes: int) -> bytes:
         raise UnreadableEventError("a compressed transaction is damaged") from None
 
 
-def undo_statements(log: ParsedLog, *, mariadb: bool, max_bytes: int) -> tuple[str, list[str]]:
+def undo_statements(
+    log: ParsedLog, keyless: Collection[TableName], *, mariadb: bool, max_bytes: int
+) -> tuple[str, list[str]]:
     """Return the statement that declares the format, and those that undo the rows, newest first.
 
     A statement exceeds ``max_bytes`` only if a single event does.
@@ -198,7 +203,7 @@ def undo_statements(log: ParsedLog, *, mariadb: bool, max_bytes: int) -> tuple[s
     changes = [change for transaction in log.transactions for change in transaction.changes]
     kinds = _V1_ROWS if mariadb else _V2_ROWS
     packets: list[bytearray] = []
-    for rows in _batches(reversed(changes)):
+    for rows in _batches(reversed(changes), keyless):
         events = _with_checksum(rows[0].table_map) + _with_checksum(_inverse_event(rows, kinds))
         if not packets or (len(packets[-1]) + len(events)) * 4 // 3 > max_bytes:
             packets.append(bytearray())
@@ -207,7 +212,9 @@ def undo_statements(log: ParsedLog, *, mariadb: bool, max_bytes: int) -> tuple[s
     return declaration, list(map(_binlog_statement, packets))
 
 
-def _batches(changes: Iterable[RowChange]) -> Iterator[Sequence[RowChange]]:
+def _batches(changes: Iterable[RowChange], keyless: Collection[TableName]) -> Iterator[Sequence[RowChange]]:
+    """Group rows into events. MySQL applies an event of a keyless table in any order, so it gets one row."""
+
     def kind_of(change: RowChange) -> tuple[bytes, bool, bool]:
         return change.table_map, change.before is None, change.after is None
 
@@ -215,7 +222,7 @@ def _batches(changes: Iterable[RowChange]) -> Iterator[Sequence[RowChange]]:
         batch, size = list[RowChange](), 0
         for change in alike:
             own = sum(len(field or b"") for field in (*(change.before or ()), *(change.after or ())))
-            if batch and size + own > _EVENT_BYTES:
+            if batch and (size + own > _EVENT_BYTES or change.table in keyless):
                 yield batch
                 batch, size = [], 0
             batch.append(change)

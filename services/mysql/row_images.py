@@ -15,6 +15,7 @@ __all__ = [
     "encode_image",
     "encode_integer",
     "read_image",
+    "read_table_name",
 ]
 
 _INTEGER_BYTES = {0xFC: 2, 0xFD: 3, 0xFE: 8}
@@ -69,14 +70,18 @@ class _Column(NamedTuple):
     """Whether ``size`` is that of a length, which precedes the value."""
 
 
+def read_table_name(body: Cursor) -> TableName:
+    schema, name = (body.take(body.unsigned(1) + 1)[:-1].decode(errors="replace") for _ in range(2))
+    return TableName(schema, name)
+
+
 class TableMap:
     """Parses a table map event, from its table id on. Raises UnreadableEventError."""
 
     def __init__(self, body: Cursor) -> None:
         self.id = body.unsigned(6)
         body.take(2)
-        schema, name = (body.take(body.unsigned(1) + 1)[:-1].decode(errors="replace") for _ in range(2))
-        self.table = TableName(schema, name)
+        self.table = read_table_name(body)
         types = body.take(body.packed())
         metadata = Cursor(body.take(body.packed()))
         self.columns = tuple(self._column(kind, metadata) for kind in types)

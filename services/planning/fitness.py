@@ -61,7 +61,7 @@ def is_closed(server: Instance) -> bool:
 
 def is_last_resort(replica: Instance) -> bool:
     """Return whether the replica is promoted only if no other one has all acknowledged writes."""
-    return replica.has_skipped_transaction or replica.is_retired or replica.is_unrouted or is_closed(replica)
+    return replica.may_have_other_rows or replica.is_retired or replica.is_unrouted or is_closed(replica)
 
 
 def why_unrouted(server: Instance) -> str:
@@ -94,6 +94,8 @@ def closed_warning(server: Instance) -> str:
 
 def drawbacks(server: Instance, master: Instance) -> Iterator[str]:
     """Describe how the server is weaker than the master, or different. Each text begins with a verb."""
+    if server.unverified_tables:
+        yield f"may have other rows in non-transactional tables since its crash ({server.unverified_tables})"
     if weaker := mismatches(Effect.WEAKER, server, master):
         facts = ", ".join(map(str, weaker))
         yield f"protects commits less than {master.key}: {facts} ({_fix(server, weaker)})"

@@ -58,6 +58,9 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
             cluster_matches, settings.RecoverIntermediateMasterClusterFilters
         ),
         reports_deposed=partial(_reports_deposed, settings.RejoinPolicy, settings.ClusterSettings),
+        has_rebuild_hook=partial(
+            _has_rebuild_hook, bool(settings.RebuildProcesses), settings.ClusterSettings
+        ),
         durability=partial(
             _durability, durability_policy(cast("EffectiveSettings", settings)), settings.ClusterSettings
         ),
@@ -74,6 +77,10 @@ _ByCluster = FrozenMap[FrozenMap[Any]]
 
 def _reports_deposed(policy: str, by_cluster: _ByCluster, name: str, alias: str) -> bool:
     return bool(cluster_overrides(by_cluster, name, alias).get("RejoinPolicy", policy) != "none")
+
+
+def _has_rebuild_hook(default: bool, by_cluster: _ByCluster, name: str, alias: str) -> bool:
+    return bool(cluster_overrides(by_cluster, name, alias).get("RebuildProcesses", default))
 
 
 def _durability(default: DurabilityPolicy, by_cluster: _ByCluster, name: str, alias: str) -> DurabilityPolicy:

@@ -57,6 +57,12 @@ class TagStore(StorePart):
         statement = select(INSTANCE_TAGS).where(INSTANCE_TAGS.c.name == name)
         return frozenset(await self._read_rows(statement, key_of))
 
+    async def values_of(self, *names: str) -> dict[str, dict[InstanceKey, str]]:
+        """Return for each of these tags the servers that have it, with its value there."""
+        statement = select(INSTANCE_TAGS).where(INSTANCE_TAGS.c.name.in_(names))
+        rows = await self._read_rows(statement, lambda row: (row.name, key_of(row), row.value))
+        return {name: {key: value for tag, key, value in rows if tag == name} for name in names}
+
 
 def _read_tags(connection: Connection, key: InstanceKey) -> tuple[InstanceTag, ...]:
     table = INSTANCE_TAGS

@@ -12,6 +12,7 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.lossless import unsafe_settings
 from services.model.topology.merging import has_lossless_settings
+from services.model.topology.outside_readers import outside_readers
 from services.model.topology.tree import Topology
 from services.model.versions import Version
 from services.planning.fitness import drawbacks, why_closed
@@ -105,7 +106,15 @@ def _fitness_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[s
 
 
 def _reader_notes(cluster: Cluster, topology: Topology) -> Iterator[str]:
-    for server in topology.instances_of(cluster):
+    servers, master = topology.instances_of(cluster), topology.instances.get(cluster.master_key)
+    if master is not None and not master.in_group and (names := outside_readers(master, servers)):
+        yield (
+            f"the binary log of the master {master.key} is read by {', '.join(names)}. Such a reader is at "
+            "risk: after a failover, it may keep rows that were undone, and silently skip later ones. "
+            "Connect it to the listener orders-binlog of `orchestray template haproxy` "
+            "(docs/deploy/binlog-readers.md)"
+        )
+    for server in servers:
         registered = {InstanceKey(row.hostname, row.port) for row in server.registered_replicas}
         listed = registered.intersection((*server.replicas, *server.binlog_readers))
         if readers := sorted(key for key in listed if key not in topology.instances):

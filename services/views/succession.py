@@ -85,11 +85,13 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
         )
     assert isinstance(rehearsal.decided, FailoverPlan)
     loss = rehearsal.loss
+    successor = topology.instances.get(rehearsal.decided.successor)
+    may_differ = successor is not None and successor.may_have_other_rows
     is_safe = not (loss.unprotected or loss.at_least or rehearsal.decided.warning)
     if rehearsal.decided.warning:
         text = "but applications could not write" if rehearsal.decided.closed else "but writes would hang"
     elif is_safe:
-        text = "nothing lost"
+        text, is_safe = ("but its rows may differ", False) if may_differ else ("nothing lost", True)
     elif loss.at_least > 0:
         text = f"{pluralize(loss.at_least, 'transaction')} lost, or more"
     elif master is not None and master.semi_sync_master_enabled:

@@ -52,7 +52,8 @@ PARTS = {
         Part("write-gate", _files("integration/failover", *_WRITE_GATE)),
         Part("rebuild", _files("integration/healing", *_REBUILD)),
         Part("durability", _files("integration/healing", *_DURABILITY)),
-        Part("healing", _folders("integration/healing", "integration/rewind")),
+        Part("healing", _folders("integration/healing")),
+        Part("rewind", _folders("integration/rewind")),
         Part(
             "operations", _folders("integration/operations", "integration/repairs", "integration/topologies")
         ),

@@ -32,12 +32,15 @@ async def fence_deposed(
     lease: LeaderLease,
     store: Store,
     examine: Callable[[FencedSession, str], Awaitable[None]] | None = None,
+    *,
+    compare: Callable[[TransactionSet], Awaitable[tuple[str, ...]]] | None = None,
 ) -> str:
     """Set a deposed master read-only and kill its client connections, unless it is already fenced.
 
     Return an event message, or "" if there is nothing to report. Transactions that the successor lacks are
     reported once, and added to the audit log of the recovery that deposed the server. On first contact,
-    ``examine`` is called with the session and that recovery's UID. May raise StoreError.
+    ``examine`` is called with the session and that recovery's UID. Then ``compare`` is called with the
+    server's transactions, and returns further findings. May raise StoreError.
     """
     deposed = [record for record in await store.clusters.deposed_masters() if record.key == instance.key]
     if not deposed:
@@ -72,6 +75,7 @@ async def fence_deposed(
         loss = await _describe_loss(instance, executed, deposed[0], login, store)
     else:
         loss = "; without GTID it cannot be compared with its successor"
+    findings += await compare(executed) if compare is not None else ()
     text = "; ".join((f"{instance.key} is deposed and reachable again: it is now read-only{loss}", *findings))
     for record in deposed:
         await store.clusters.seen_again(record.cluster_id, instance.key, utc_now())

@@ -20,7 +20,7 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_dump import DumpError, dump_tail
 from services.mysql.connection import Connection, Login
-from services.mysql.errors import MySQLError
+from services.mysql.errors import LostError, MySQLError
 from services.mysql.literals import quoted_text
 from services.mysql.rewind_facts import count_open_transactions, read_rewind_facts
 from services.mysql.row_events import ParsedLog, parse_transactions, undo_statements
@@ -41,7 +41,7 @@ from services.planning.step_options import RewindOptions
 __all__ = ["Undo", "prepare_undo"]
 
 _CONNECT_SECONDS = 5.0
-_WORK_SECONDS = 60.0
+_WORK_SECONDS = _UNDO_SECONDS = 60.0
 _ROLLBACK_SECONDS = 10.0
 """How long to wait for the transactions that InnoDB rolls back in the background after a crash."""
 _POLL_SECONDS = 0.15
@@ -75,8 +75,9 @@ async def prepare_undo(step: Step, login: Login, *, mariadb: bool) -> Undo:
         raise StepFailedError(step, why)
     limit = int(facts.variables["max_allowed_packet"])
     max_bytes = min(limit - _GUARD_BYTES, _PACKET_BYTES)
+    keyless = {name for name, table in facts.tables.items() if not table.has_key}
     declaration, statements = await asyncio.to_thread(
-        undo_statements, log, mariadb=mariadb, max_bytes=max_bytes
+        undo_statements, log, keyless, mariadb=mariadb, max_bytes=max_bytes
     )
     if any(len(statement) + _GUARD_BYTES > limit for statement in statements):
         raise StepFailedError(step, f"the undo of one row exceeds max_allowed_packet ({limit})")
@@ -125,6 +126,8 @@ async def undo_transactions(step: Step, env: Environment) -> None:
     try:
         if await _logged_on(session) == original:  # or else an earlier attempt has committed
             undo = await prepare_undo(step, env.login, mariadb=dialect.mariadb)
+            if not undo.statements:
+                return
             await _admit_only_this_session(session, number)
             await _apply(undo, session, step)
             if (gained := await _logged_on(session) - original).count == 1:
@@ -158,11 +161,15 @@ async def _apply(undo: Undo, session: FencedSession, step: Step) -> None:
     # On MySQL, the declaration leaves the session waiting for a GTID from the log.
     automatic = [] if session.dialect.mariadb else ["SET gtid_next = 'AUTOMATIC'"]
     await session.act(*automatic, "BEGIN", step=number)
-    deadline = time.monotonic() + _WORK_SECONDS
+    deadline = time.monotonic() + _UNDO_SECONDS
     for statement in undo.statements:
-        if time.monotonic() > deadline:
-            raise StepFailedError(step, f"the undo takes longer than {_WORK_SECONDS:g} s")
-        await session.act(statement, step=number, timeout=_WORK_SECONDS)
+        try:
+            await session.act(statement, step=number, timeout=deadline - time.monotonic() + _POLL_SECONDS)
+        except LostError:
+            if time.monotonic() < deadline:
+                raise
+        if time.monotonic() >= deadline:  # unlike a lost connection, this is not retried
+            raise StepFailedError(step, f"the undo takes longer than {_UNDO_SECONDS:g} s")
     await session.act("COMMIT", step=number, timeout=_WORK_SECONDS)
 
 
@@ -178,7 +185,7 @@ async def verify_undo(step: Step, env: Environment) -> None:
     later = [one for one, is_old in zip(log.transactions, is_extra, strict=True) if not is_old]
     if why := await asyncio.to_thread(why_undo_differs, extra, later):
         raise StepFailedError(step, why)
-    if logged != original | parse_gtids(later[0].gtid, mariadb=mariadb):
+    if logged != original | parse_gtids(",".join(undo.gtid for undo in later), mariadb=mariadb):
         raise StepFailedError(step, f"its GTIDs have changed unexpectedly to {logged.single_line()}")
     await env.decide(step, logged.single_line())
 

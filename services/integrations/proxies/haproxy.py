@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import chain
 
+from services.analysis.binlog_sources import why_log_differs
 from services.analysis.readers import RETIRED_READER, ReadState, ReadVerdicts
 from services.model.instance import Instance
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
@@ -17,7 +18,7 @@ from services.model.topology.tree import Cluster, Topology
 
 __all__ = ["AgentRequestError", "agent_check_response"]
 
-_USAGE = 'use agent-send "writer HOST:PORT ALIAS\\n" or "reader HOST:PORT ALIAS\\n"'
+_USAGE = 'use agent-send "ROLE HOST:PORT ALIAS\\n", with the role writer, reader or binlog'
 
 
 class AgentRequestError(Exception):
@@ -34,7 +35,7 @@ def agent_check_response(
 ) -> str:
     """Return the response to an agent check. Raise AgentRequestError if the request is invalid."""
     role, name, alias, *_ = *request.strip().split(maxsplit=2), "", "", ""
-    if role not in ("writer", "reader") or not alias:
+    if role not in ("writer", "reader", "binlog") or not alias:
         raise AgentRequestError(f"malformed request: {_USAGE}")
     try:
         key = short_name_key(topology, InstanceKey.parse(name, default_port))
@@ -54,6 +55,8 @@ def agent_check_response(
     server = topology.instances[key]
     if role == "reader":
         return _reader_response(server, named, readers)
+    if role == "binlog":
+        return _binlog_response(server, named, readers)
     on_writer_check(named.id, key)
     # A detached replica is also a master, but it must not receive this cluster's clients.
     if why := _why_not_writer(server, cluster) if named is cluster else "not in the cluster":
@@ -84,3 +87,20 @@ def _reader_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) 
     if verdict.state is not ReadState.SERVING:
         return f"down #{verdict.why}"
     return "up" if server.is_last_check_valid else ""
+
+
+def _binlog_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) -> str:
+    """Judge a promotion by the topology, because the verdicts follow it up to a second later."""
+    if server.key == cluster.master_key:
+        return "down #the master"
+    verdict = readers.get(server.key)
+    if verdict is None or not server.seen_at:  # this node has just started
+        return ""
+    if why := why_log_differs(server) or verdict.why_no_binlog:
+        return f"down #{why}"
+    if server.cluster_name != cluster.name:  # or a failover is about to re-point it
+        is_leaving = verdict.state is not ReadState.SERVING or verdict.cluster_id != cluster.id
+        return "down #not in the cluster" if is_leaving else ""
+    if verdict.state in (ReadState.EXCLUDED, ReadState.BARRED):
+        return f"down #{verdict.why}"
+    return "ready up" if server.is_last_check_valid and verdict.state is not ReadState.UNREACHABLE else ""

@@ -40,6 +40,8 @@ _REGISTERED = (
     "holds_backend",
     "has_incomplete_copy",
     "has_skipped_transaction",
+    "unverified_tables",
+    "exposures",
     "is_half_rewound",
     "is_retired",
     "is_unrouted",

@@ -40,6 +40,12 @@ class FrozenCluster:
     strays: tuple[Instance, ...] = ()
     """Recorded members that appear in other clusters, and their sources."""
 
+    @property
+    def members(self) -> tuple[Instance, ...]:
+        """Return every server but the failed master, once."""
+        servers = (*self.strays, *self.below, *self.unreachable, *self.reachable)
+        return tuple({server.key: server for server in servers if server.key != self.failed.key}.values())
+
 
 def acknowledges(replica: Instance) -> bool:
     # The setting takes effect when the IO thread connects, and the status reflects the last connection.

@@ -12,9 +12,14 @@ from services.model.log_prefix import LogPrefix
 from services.model.lossless import why_not_lossless
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
+from services.model.records.exposure import Exposure
+from services.model.topology.outside_readers import outside_readers
 from services.planning.failover.candidates import Candidate
+from services.planning.failover.frozen_cluster import FrozenCluster
 
-__all__ = ["Loss", "describe_known_loss", "estimate_loss"]
+__all__ = ["Loss", "describe_known_loss", "estimate_loss", "known_exposure"]
+
+_MAX_CHARACTERS = 1000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,6 +49,16 @@ def estimate_loss(failed: Instance, reachable: Sequence[Instance], abandoned: st
         is_known=bool(executed_by(failed, like=missing)),
         unprotected=why_not_lossless(failed),
     )
+
+
+def known_exposure(frozen: FrozenCluster, abandoned: str) -> Exposure | None:
+    """Return the readers of the failed master, if it is already known that its successor lacks something."""
+    failed = frozen.failed
+    if not (readers := outside_readers(failed, frozen.members)):
+        return None
+    lost = estimate_loss(failed, frozen.reachable, abandoned).transactions.replace("\n", "")[:_MAX_CHARACTERS]
+    exposure = Exposure(server=failed.key, cluster_id=frozen.cluster_id, readers=readers, gtids=(lost,))
+    return exposure if lost else None
 
 
 def describe_known_loss(failed: Instance, candidates: Sequence[Candidate]) -> str:

@@ -12,6 +12,7 @@ from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.model.topology.outside_readers import outside_readers
 from services.planning.eligibility import PromotionPolicy
 from services.planning.external_sources import attach_external_steps, move_warnings
 from services.planning.failover.candidates import Candidate, StallReason
@@ -302,6 +303,11 @@ def _consequences(
         yield (
             f"{failed.key} had {pluralize(unlisted, 'replica')} that SHOW REPLICAS omitted, "
             f"probably for a duplicate server_id: point each to {chosen.key} by hand"
+        )
+    if readers := outside_readers(failed, frozen.members):
+        yield (
+            f"the binary log of {failed.key} was also read by {', '.join(readers)}, which may "
+            f"have received transactions that {chosen.key} lacks"
         )
     if followers.record.protection is Protection.SUSPENDED:
         yield (

@@ -221,6 +221,7 @@ def _plan_for(
         gate.warning,
         _read_only_warning(master, chosen),
         *(f"{chosen.key} {text}" for text in (unrouted, *drawbacks(chosen, master)) if text),
+        *map(str, chosen.exposures),
         events_warning(master, policy.promotion.durability),
         *move_warnings(master),
         shell_warning(master, instances),

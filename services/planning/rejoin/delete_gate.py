@@ -44,6 +44,7 @@ class Condition(str, Enum):
     RECORDED_SERVER = "recorded-server"
     UNACKNOWLEDGED = "unacknowledged"
     SAFE_PROMOTIONS = "safe-promotions"
+    NO_REPLICAS = "no-replicas"
     NO_LOCAL_DATA = "no-local-data"
     COMPLETE_COPY = "complete-copy"
     NOT_PAUSED = "not-paused"
@@ -109,6 +110,9 @@ class DeleteFacts:
     """Transactions that were still waiting for an acknowledgement when the old master was fenced."""
     promotions: tuple[Promotion, ...] | None = None
     """Every promotion from the failover up to the current master."""
+
+    unpolled_replicas: tuple[str, ...] = ()
+    """The replicas outside the cluster that the server's last poll lists."""
 
     local_tables: tuple[str, ...] | None = None
     """Tables that the server has and the donor lacks."""
@@ -247,6 +251,16 @@ def _why_promotion_unsafe(promotion: Promotion) -> str:
     return ""
 
 
+def _check_no_replicas(facts: DeleteFacts) -> str:
+    if not facts.unpolled_replicas:
+        return ""
+    return (
+        f"it is the source of {name_list(facts.unpolled_replicas)}, which orchestray does not poll, and "
+        "which could silently skip transactions later: stop replication there, and reload that server from "
+        "the master"
+    )
+
+
 def _check_no_local_data(facts: DeleteFacts) -> str:
     if facts.emptied_tables:
         return (
@@ -290,6 +304,7 @@ _CHECKS: Mapping[Condition, Callable[[DeleteFacts], str]] = {
     Condition.RECORDED_SERVER: _check_recorded_server,
     Condition.UNACKNOWLEDGED: _check_unacknowledged,
     Condition.SAFE_PROMOTIONS: _check_safe_promotions,
+    Condition.NO_REPLICAS: _check_no_replicas,
     Condition.NO_LOCAL_DATA: _check_no_local_data,
     Condition.COMPLETE_COPY: _check_complete_copy,
     Condition.NOT_PAUSED: _check_not_paused,

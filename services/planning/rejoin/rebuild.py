@@ -10,12 +10,13 @@ from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.plurals import name_list
 from services.model.records.durability_record import NO_RECORD
 from services.model.rejoin_state import skipped_transactions, why_not_comparable, written_with_id_of
-from services.model.tags import INCOMPLETE_COPY, SKIPPED_TRANSACTION
+from services.model.tags import INCOMPLETE_COPY, SKIPPED_TRANSACTION, UNVERIFIED_TABLES
 from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
-from services.model.topology.binlog_readers import may_be_server
 from services.model.topology.merging import has_lossless_settings
+from services.model.topology.outside_readers import unpolled_replicas
 from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
 from services.planning.eligibility import promotion_rule_rank
@@ -230,14 +231,10 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
             "rebuild the others first, or move them with "
             f"`orchestray -c relocate-replicas -i {key} -d {master.key}`"
         )
-    # The dump thread of a recently moved replica can linger, so only unknown server ids count.
-    members = {server.server_id for server in servers}
-    rows = target.registered_replicas
-    has_unknown = any(row.server_id not in members and may_be_server(row, target) for row in rows)
-    if has_unknown and not is_lost_or_rebuilding(target):
-        raise MoveRefusedError(
-            f"{key} has replicas outside this cluster: see SHOW REPLICAS there, and relocate them"
-        )
+    if is_lost_or_rebuilding(target):
+        return  # the delete gate judges the replicas that a failover left behind
+    if names := unpolled_replicas(target, list(servers), "", lambda key: key not in target.binlog_readers):
+        raise MoveRefusedError(f"{key} has replicas outside this cluster: relocate {name_list(names)}")
 
 
 def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
@@ -311,6 +308,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         (donor.downtime_reason == REBUILDING, "is being rebuilt"),
         (donor.has_incomplete_copy, f"has an incomplete copy of the data (once it is complete, run {untag})"),
         (is_replica and donor.has_skipped_transaction, f"is tagged {SKIPPED_TRANSACTION}"),
+        (is_replica and donor.unverified_tables, f"is tagged {UNVERIFIED_TABLES}"),
         (is_replica and not (donor.replication_running and uses_gtid(donor)), "does not replicate by GTID"),
         (is_replica and donor.master_key != master.key and request.donor == NO_KEY, "is an indirect replica"),
         (is_replica and donor.has_replication_filters, "has replication filters"),

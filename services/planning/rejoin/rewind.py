@@ -19,11 +19,11 @@ from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.rejoin.delete_evidence import has_restarted_since
 from services.planning.rejoin.rebuild import steps_after_copy
 from services.planning.rejoin.rejoin import RejoinRules, extra_transactions, plan_rejoin
-from services.planning.rejoin.rewind_checks import ordered_gtids, tag_problems, unsafe_settings
+from services.planning.rejoin.rewind_checks import gtid_problems, ordered_gtids, unsafe_settings
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, RewindOptions
 
-__all__ = ["REWIND", "REWINDING", "plan_rewind", "why_crash_unsafe"]
+__all__ = ["REWIND", "REWINDING", "plan_rewind", "polled_obstacles", "why_crash_unsafe"]
 
 REWIND = "rewind"
 REWINDING = (StepKind.UNDO_TRANSACTIONS, StepKind.VERIFY_UNDO, StepKind.RESET_POSITION)
@@ -67,7 +67,7 @@ def plan_rewind(
         name=REWIND,
         subject=key,
         steps=in_sequence(steps),
-        checks=("it has restarted, has no source and no replicas, and no other server has its transactions",),
+        checks=("it has no source and no replicas, and no other server has its transactions",),
         notes=(f"all binary logs on {key} will be deleted",),
     )
 
@@ -85,39 +85,44 @@ def _with_gtids(server: Instance, kept: TransactionSet) -> Instance:
 
 def _obstacles(target: Instance, master: Instance, servers: Servers) -> Iterator[str]:
     key = target.key
-    if (
-        key == master.key
-        or target.in_group
-        or target.channels
-        or target.external_channels
-        or target.is_replica
-    ):
+    if key == master.key or target.in_group or target.channels or target.is_replica:
         yield f"{key} is not an old master without replication channels"
     if reason := why_not_comparable(target, master):
         yield reason
     if target.has_incomplete_copy:
         yield f"{key} has incomplete data"
-    if target.has_skipped_transaction:
-        yield f"{key} has skipped a transaction, so its data may differ elsewhere"
     if not target.read_only:
         yield f"{key} is writable"
-    if target.event_scheduler and (target.scheduled_events or not target.sees_all_events):
-        yield f"scheduled events may write on {key}: run SET GLOBAL event_scheduler = OFF there"
     extra = extra_transactions(target, master)
     if not extra:
         yield f"{key} has no extra transactions: run `orchestray -c rejoin -i {key}`"
-    yield from tag_problems(_logged_by(target))
+    yield from polled_obstacles(target)
     for peer in (peer for peer in servers if peer.key not in (key, master.key)):
         if peer.is_mariadb == target.is_mariadb and executed_or_retrieved(peer) & extra:
             yield f"{peer.key} has some of these transactions too, and {key} could reuse their GTIDs"
+
+
+def polled_obstacles(server: Instance) -> Iterator[str]:
+    """Yield the lasting obstacles that a poll shows. They can be known while the server is the master."""
+    if server.external_channels:
+        yield "it has an external replication channel"
+    if server.has_skipped_transaction:
+        yield "it has skipped a transaction, so its data may differ elsewhere"
+    if server.event_scheduler and (server.scheduled_events or not server.sees_all_events):
+        unseen = "" if server.scheduled_events else " that orchestray's account cannot see"
+        yield (
+            f"scheduled events{unseen} may write there: once it is replaced, run SET GLOBAL "
+            "event_scheduler = OFF there, or have its option file set that"
+        )
+    yield from gtid_problems(_logged_by(server))
 
 
 def why_crash_unsafe(failed: Instance | None, returned: Instance) -> str:
     """Return why the data may not match the binary log. ``failed`` is the last poll before the failover."""
     if failed is None or failed.master_settings is None:
         return "its settings before it was replaced are not on record"
-    if not has_restarted_since(failed, returned):
-        return "it has not restarted since it was replaced"
+    if failed.read_only and not has_restarted_since(failed, returned):
+        return "it was already read-only when it was replaced, so it may have crashed with other settings"
     before = dict(failed.master_settings) | {"binlog_row_image": failed.binlog_row_image}
     if failed.binlog_filters:
         return "it had a binary log filter"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -10,28 +9,25 @@ from dataclasses import dataclass, field
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import name_list, pluralize
-from services.model.row_changes import Image, RowChange, TableName, Transaction
+from services.model.row_changes import Image, TableName, Transaction
 from services.model.transactions import TransactionSet
+from services.planning.rejoin.rewind_tables import ForeignKey, Table, change_problems, predict_table_problems
 
 __all__ = [
     "MAX_BYTES",
     "MAX_ROWS",
-    "ForeignKey",
     "ServerFacts",
-    "Table",
     "describe_changes",
+    "gtid_problems",
     "lasting_obstacles",
     "ordered_gtids",
-    "tag_problems",
+    "refused_changes",
     "unsafe_settings",
     "why_not_undoable",
     "why_undo_differs",
 ]
 
 MAX_ROWS, MAX_BYTES = 10_000, 64 * 2**20
-_SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
-_PLAIN_NAME = re.compile(r"[A-Za-z0-9_]+")
-"""MySQL 5.7 and MariaDB encode any other character in their list of foreign keys."""
 _REQUIRED = {
     "sync_binlog": ("1",),
     "innodb_flush_log_at_trx_commit": ("1",),
@@ -47,27 +43,6 @@ _REQUIRED = {
 _MAX_LISTED = 20
 
 
-@dataclass(frozen=True, slots=True)
-class Table:
-    kind: str  # TABLE_TYPE
-    columns: tuple[str, ...]
-    has_key: bool
-    timestamps: tuple[str, ...] = ()
-    """The columns of type TIMESTAMP."""
-    expressions: tuple[str, ...] = ()
-    """Those of its generated columns and functional indexes."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ForeignKey:
-    """A foreign key that changes child rows, which the binary log does not show."""
-
-    parent: TableName
-    columns: tuple[str, ...]
-    acts_on_delete: bool
-    acts_on_update: bool
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServerFacts:
     variables: Mapping[str, str]
@@ -78,7 +53,7 @@ class ServerFacts:
     other_engines: tuple[str, ...] = ()
     """The user tables that are not InnoDB."""
     tables: Mapping[TableName, Table] = field(default_factory=dict)
-    """The tables that the transactions change."""
+    """The tables that the transactions change or, for a prediction, all user tables."""
     foreign_keys: tuple[ForeignKey, ...] = ()
 
 
@@ -99,6 +74,14 @@ def lasting_obstacles(facts: ServerFacts) -> Iterator[str]:
         yield f"it has tables that are not InnoDB: {name_list(facts.other_engines)}"
 
 
+def refused_changes(facts: ServerFacts) -> Iterator[str]:
+    """Yield what a transaction must not do on this server, as phrases that begin with a verb."""
+    if facts.variables.get("binlog_row_value_options"):
+        yield "updates part of a JSON value, because binlog_row_value_options is set"
+    logs_cascades = facts.variables.get("innodb_native_foreign_keys") == "OFF"
+    yield from predict_table_problems(facts.tables, () if logs_cascades else facts.foreign_keys)
+
+
 def why_not_undoable(
     transactions: Sequence[Transaction], extra: TransactionSet, kept: TransactionSet, facts: ServerFacts
 ) -> str:
@@ -112,25 +95,23 @@ def why_not_undoable(
 def _obstacles(
     transactions: Sequence[Transaction], extra: TransactionSet, kept: TransactionSet, facts: ServerFacts
 ) -> Iterator[str]:
+    yield from gtid_problems(kept | extra)
     yield from _order_problems([transaction.gtid for transaction in transactions], extra, kept)
-    yield from tag_problems(kept)
     yield from lasting_obstacles(facts)
     if facts.prepared_xa:
         yield "it has a prepared XA transaction"
     if facts.open_transactions:
         yield "it has an open transaction"
-    changes: dict[TableName, list[RowChange]] = {}
-    for change in (change for transaction in transactions for change in transaction.changes):
-        changes.setdefault(change.table, []).append(change)
-    for name, rows in changes.items():
-        yield from _table_problems(name, facts.tables.get(name))
-        yield from _cascade_problems(name, rows, facts)
+    changes = [change for transaction in transactions for change in transaction.changes]
+    yield from change_problems(changes, facts.tables, facts.foreign_keys)
 
 
-def tag_problems(gtids: TransactionSet) -> Iterator[str]:
-    """Even an old tagged GTID counts, because setting it again after the reset needs a further privilege."""
+def gtid_problems(gtids: TransactionSet) -> Iterator[str]:
+    # Even an old tagged GTID counts, because setting it again after the reset needs a further privilege.
     if isinstance(gtids, GtidSet) and any(source.tag for source in gtids.intervals()):
         yield "it has tagged GTIDs"
+    if isinstance(gtids, MariadbGtidSet) and len({source.domain for source in gtids.intervals()}) > 1:
+        yield "it has several GTID domains"
 
 
 def _order_problems(gtids: Sequence[str], extra: TransactionSet, kept: TransactionSet) -> Iterator[str]:
@@ -143,8 +124,6 @@ def _order_problems(gtids: Sequence[str], extra: TransactionSet, kept: Transacti
             yield "some extra transactions are not in its binary logs"
         return
     assert isinstance(kept, MariadbGtidSet) and isinstance(extra, MariadbGtidSet)
-    if len({source.domain for source in (kept | extra).intervals()}) > 1:
-        yield "it has several GTID domains"
     if not kept:
         yield "it has no transaction in common with the master"
         return
@@ -169,59 +148,12 @@ def ordered_gtids(state: MariadbGtidSet) -> list[str]:
     return [f"{source.domain}-{source.server}-{number}" for number, source in ordered]
 
 
-def _table_problems(name: TableName, table: Table | None) -> Iterator[str]:
-    if name.schema.lower() in _SYSTEM_SCHEMAS:
-        yield f"the transactions change the system table {name}"
-    if not all(map(_PLAIN_NAME.fullmatch, name)):
-        yield f"the name {name} has special characters, which can hide its foreign keys"
-    if table is None:
-        yield f"the table {name} is missing, or orchestray's account cannot see it"
-    elif table.kind != "BASE TABLE":
-        yield f"{name} is {'a sequence' if table.kind == 'SEQUENCE' else table.kind.lower()}"
-    elif not table.has_key:
-        yield f"{name} has no primary key"
-    elif "FTS_DOC_ID" in table.columns:
-        yield f"{name} has the column FTS_DOC_ID, whose values InnoDB does not accept twice"
-    elif _depends_on_time_zone(table):
-        yield f"{name} has a generated column or a functional index that depends on the time zone"
-
-
-def _depends_on_time_zone(table: Table) -> bool:
-    """The undo would compute other index entries than the client did, and no event shows those."""
-    text = " ".join(table.expressions).lower()
-    words = ("from_unixtime", "unix_timestamp", *(column.lower() for column in table.timestamps))
-    return any(re.search(rf"(?<!\w){re.escape(word)}(?!\w)", text) for word in words)
-
-
-def _cascade_problems(name: TableName, rows: Sequence[RowChange], facts: ServerFacts) -> Iterator[str]:
-    """Nothing else detects a cascade: its changes are in no event, so the verification would pass."""
-    folded = TableName(name.schema.lower(), name.name.lower())
-    for key in facts.foreign_keys:
-        if (key.parent.schema.lower(), key.parent.name.lower()) != folded:
-            continue
-        if key.acts_on_delete and any(row.after is None for row in rows):
-            yield f"the transactions delete rows of {name}, and a foreign key cascades from it"
-        columns = facts.tables[name].columns
-        if key.acts_on_update and any(_may_change(row, key.columns, columns) for row in rows):
-            yield f"the transactions update a key of {name}, and a foreign key cascades from it"
-
-
-def _may_change(row: RowChange, referenced: Sequence[str], columns: Sequence[str]) -> bool:
-    if row.before is None or row.after is None:
-        return False
-    names = [column.lower() for column in columns]
-    wanted = {column.lower() for column in referenced}
-    if len(names) != len(row.before) or not wanted or not wanted <= set(names):  # hidden columns
-        return True
-    return any(
-        old != new for name, old, new in zip(names, row.before, row.after, strict=True) if name in wanted
-    )
-
-
 def why_undo_differs(extra: Sequence[Transaction], later: Sequence[Transaction]) -> str:
     """Check that one later transaction has restored each row. Its log shows the rows that it really found."""
-    if len(later) != 1:
-        return f"{pluralize(len(later), 'transaction')} followed the extra ones, instead of one undo"
+    has_rows = any(transaction.changes for transaction in extra)
+    if len(later) != int(has_rows):
+        expected = "instead of one undo" if has_rows else "which needed no undo"
+        return f"{pluralize(len(later), 'transaction')} followed the extra ones, {expected}"
     balance = Counter[tuple[TableName, Image]]()
     for change in (change for transaction in (*extra, *later) for change in transaction.changes):
         for image, sign in ((change.before, -1), (change.after, 1)):
@@ -242,4 +174,4 @@ def describe_changes(transactions: Iterable[Transaction]) -> str:
         rows = (f"{pluralize(count, 'row')} {verb}" for verb, count in sorted(own.items()))
         texts.append(f"{table} ({', '.join(rows)})")
     more = f" and {len(texts) - _MAX_LISTED} more" if len(texts) > _MAX_LISTED else ""
-    return ", ".join(texts[:_MAX_LISTED]) + more
+    return ", ".join(texts[:_MAX_LISTED]) + more or "no rows"

@@ -25,6 +25,7 @@ from services.model.request_errors import NodeError
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.session import LeaderLease
 from services.planning.failover.frozen_cluster import indirect_replicas
+from services.planning.failover.loss import known_exposure
 from services.policies.recovery import promotion_policy
 from services.recovery.failover.inherited_channels import with_inherited_channels
 from services.recovery.failover.pre_failover import view_after_hooks
@@ -35,6 +36,7 @@ from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silent_masters import SilentMasters
 from services.recovery.start_queue import Urgency, failover_urgency
 from services.registrations.own_downtimes import register_downtimes
+from services.store.exposures import add_exposure
 
 __all__ = ["Failover", "FailoverContext", "resume_failover"]
 
@@ -225,6 +227,9 @@ def _build_conclusion(
             owner=runner.hostname,
             minutes=run.settings.MasterFailoverLostInstancesDowntimeMinutes,
         )
+        for decision in run.env.record.decisions[-1:]:  # the old master may never return to be compared
+            if exposure := known_exposure(decision.frozen, result.abandoned):
+                await add_exposure(runner.store, exposure, utc_now())
 
     return Conclusion(
         outcome=build_outcome(

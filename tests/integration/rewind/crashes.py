@@ -7,9 +7,11 @@ from contextlib import contextmanager, suppress
 
 import pymysql
 
+from tests.support.changes.dba_actions import run_command
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.mysql.all_types import column_types, literal, read_rows
 from tests.support.mysql.servers import connect
+from tests.support.nodes.node import orchestray
 
 REWINDING = {"InstancePollSeconds": 1, "RejoinByRewind": True}
 _ROWS = 20
@@ -25,6 +27,33 @@ def crash(cluster, master):
     successor = cluster.master()
     master.start()
     return successor
+
+
+@contextmanager
+def frozen(server):
+    server.pause()
+    try:
+        yield
+    finally:
+        server.resume()
+
+
+def await_successor(cluster, master):
+    return cluster.master([server for server in cluster.servers if server is not master])
+
+
+def await_rejoin(cluster, old, new):
+    cluster.until(lambda: cluster.source_of(old) == new.port, 90)
+    assert cluster.wait_settled() is new
+
+
+def tags_of(cluster, server):
+    return run_command(cluster, "tags", "-i", server.key).stdout
+
+
+def shown(cluster, master):
+    """Return the output of ``orchestray show`` on one line."""
+    return " ".join(orchestray("show", str(master.key), "-U", cluster.node.url).stdout.split())
 
 
 def await_rewind(cluster, count=1):

@@ -1,6 +1,7 @@
 """Rewinds the last transactions of a single server, with the steps that a node runs."""
 
 import asyncio
+from collections import Counter
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -10,9 +11,13 @@ from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.rewinding import prepare_undo
 from services.model.gtid_text import parse_gtids
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.mysql.binlog_dump import dump_transactions, prepare_dump
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
+from services.mysql.poll import PolledServer
+from services.node.rewind_survey import rewind_notes
 from services.planning.plan import Step
 from services.planning.rejoin.rewind import REWINDING
 from services.planning.step_options import RewindOptions
@@ -33,11 +38,40 @@ class LoneServer:
         account = accounts.orchestray
         self._settings = settings(MySQLTopologyUser=account.user, MySQLTopologyPassword=account.password)
 
-    def run(self, *statements):
-        self.server.execute("SET sql_mode = ''", "SET NAMES utf8mb4", "USE work", *statements)
+    @property
+    def logs_cascades(self):
+        return [row["Value"] for row in self.server.query("SHOW VARIABLES LIKE 'innodb_native_fo%'")] == [
+            "OFF"
+        ]
 
-    def begin(self, *schema):
+    def predictions(self):
+        """Return the notes of ``orchestray check``."""
+
+        async def work():
+            polled = await PolledServer.connect(self.server.key, self.environment().login, timeout=10)
+            try:
+                server = replace(await polled.poll(timeout=10), is_last_check_valid=True)
+            finally:
+                polled.connection.abort()
+            other = Instance(key=InstanceKey("unreachable", 3306))
+            return await rewind_notes(
+                [server, other], replace(self._settings, RejoinByRewind=True, RejoinPolicy="auto")
+            )
+
+        return "\n".join(asyncio.run(work()))
+
+    def run(self, *statements):
+        self.server.execute(
+            "SET sql_mode = ''",
+            "SET NAMES utf8mb4",
+            f"SET time_zone = '{self.time_zone}'",
+            "USE work",
+            *statements,
+        )
+
+    def begin(self, *schema, time_zone="+02:00"):
         """Create a fresh schema. Whatever is written afterwards counts as extra."""
+        self.time_zone = time_zone
         self.server.execute("SET GLOBAL read_only = 0", "DROP DATABASE IF EXISTS work")
         self.server.execute(dialect_for(self.server.variable("version")).wipe_binary_logs)
         self.server.execute("CREATE DATABASE work CHARSET utf8mb4")
@@ -90,6 +124,27 @@ class LoneServer:
     def assert_restored(self):
         assert self.read_rows() == self.rows and self.gtids() == self.kept
         assert self.server.variable(self.server.flavour.read_only.replace("-", "_")) == "1"
+        for table in self.rows:
+            self._assert_sound_indexes(table)
+
+    def _assert_sound_indexes(self, table):
+        """CHECK TABLE misses some wrong entries, so also look up each row's value through each index."""
+        with self.server.root() as link, link.cursor() as cursor:
+
+            def query(text):
+                cursor.execute(text)
+                return cursor.fetchall()
+
+            query(f"SET time_zone = '{self.time_zone}'")
+            assert [row["Msg_text"] for row in query(f"CHECK TABLE work.{table}")] == ["OK"]
+            for index in query(f"SHOW INDEX FROM work.{table}"):
+                key = (index.get("Expression") or f"`{index['Column_name']}`").replace("\\'", "'")
+                key = key.encode("latin-1").decode()  # MySQL encodes an expression twice
+                source = f"work.{table} FORCE INDEX (`{index['Key_name']}`)"
+                scanned = query(f"SELECT {key} AS v FROM work.{table} USE INDEX ()")
+                for value, count in Counter(row["v"] for row in scanned if row["v"] is not None).items():
+                    lookup = f"SELECT 1 FROM {source} WHERE {key} = {link.escape(value)}"
+                    assert len(query(lookup)) >= count, lookup
 
     def refusal(self, extra=None):
         """Return why the rewind is refused, and assert that it has changed nothing."""

@@ -8,7 +8,7 @@ import pytest
 from pymysql.constants import COMMAND
 
 from services.changes.steps import rewinding
-from services.planning.rejoin import rewind_checks
+from services.planning.rejoin import rewind_tables
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import find_mysqld
 from tests.integration.rewind.lone_server import lone_server
@@ -56,6 +56,10 @@ RESTORED = {
         ),
         (CHANGE, "DELETE FROM t WHERE id = 1", "INSERT INTO t (id, v) VALUES (7, 7)"),
     ),
+    "no key": (
+        (*TABLE, "ALTER TABLE t DROP PRIMARY KEY", "INSERT INTO t VALUES (1, 1), (1, 2), (1, NULL)"),
+        (CHANGE, CHANGE, "DELETE FROM t WHERE id = 1 LIMIT 1", "INSERT INTO t SELECT * FROM t"),
+    ),
     "partitions": (
         (*TABLE, "ALTER TABLE t PARTITION BY HASH (id) PARTITIONS 3"),
         ("UPDATE t SET id = id + 10", "DELETE FROM t WHERE id = 11"),
@@ -75,6 +79,7 @@ RESTORED = {
 def test_these_are_restored_exactly(lone, case):
     schema, writes = RESTORED[case]
     lone.begin(*schema)
+    assert case == "no cascade" or not lone.predictions()
     lone.run(*writes)
     assert lone.read_rows() != lone.rows
     assert not lone.rewind()
@@ -109,6 +114,7 @@ DIGITS = " UNION ALL ".join(f"SELECT {digit} AS n" for digit in range(11))
 MANY = "INSERT INTO t SELECT 10 + a.n + 11 * b.n + 121 * c.n + 1331 * d.n, 0 FROM " + ", ".join(
     f"({DIGITS}) {name}" for name in "abcd"
 )
+LARGE_KEYLESS = *TABLE, "ALTER TABLE t DROP PRIMARY KEY", MANY, "ANALYZE TABLE t"
 REFUSED = {
     "statement": (TABLE, ("SET binlog_format = STATEMENT", CHANGE), "as a statement"),
     "DDL": (TABLE, (CHANGE, "ALTER TABLE t ADD w INT"), "is DDL"),
@@ -133,12 +139,12 @@ REFUSED = {
         "cascades",
     ),
     "unusual name": ((*TABLE, "RENAME TABLE t TO `t-1`"), ("DELETE FROM `t-1`",), "special characters"),
-    "no key": ((*TABLE, "ALTER TABLE t DROP PRIMARY KEY"), (CHANGE,), "no primary key"),
+    "no key": (LARGE_KEYLESS, ("DELETE FROM t LIMIT 900",), "no primary key"),
     "system table": (TABLE, ("INSERT INTO mysql.time_zone_leap_second VALUES (UNIX_TIMESTAMP(), 1)",), ""),
     "time zone": (
         (*TABLE, "ALTER TABLE t ADD at TIMESTAMP NULL, ADD day DATE AS (DATE(at)) VIRTUAL"),
         (CHANGE,),
-        "depends on the time zone",
+        "the TIMESTAMP column at",
     ),
     "document ids": (
         (*TABLE, "ALTER TABLE t ADD FTS_DOC_ID BIGINT UNSIGNED NOT NULL DEFAULT 1"),
@@ -147,6 +153,7 @@ REFUSED = {
     ),
     "too many rows": (TABLE, (MANY,), "more than 10000 rows"),
 }
+PREDICTED = "other MyISAM", "unusual name", "time zone", "document ids"
 
 
 @pytest.mark.parametrize("case", REFUSED)
@@ -155,8 +162,58 @@ def test_these_transactions_are_refused(lone, case):
     if case == "reserved name":
         only_on(lone, mariadb=False, since=(8, 0))
     lone.begin(*schema)
+    if words == "cascades" and lone.logs_cascades:
+        assert not lone.predictions()
+        lone.run(*writes)
+        assert not lone.rewind()
+        lone.assert_restored()
+        return
+    if case in PREDICTED or words == "cascades":
+        assert words in lone.predictions()
     lone.run(*writes)
     assert words in lone.refusal()
+
+
+def test_a_transaction_without_rows_needs_no_undo(lone):
+    lone.begin(*TABLE)
+    with lone.server.root() as link:
+        link.query("BEGIN")
+        with pytest.raises(pymysql.IntegrityError):
+            link.query("INSERT INTO work.t VALUES (4, 4), (1, 1)")
+        for statement in ("SAVEPOINT s", "INSERT INTO work.t VALUES (5, 5)", "ROLLBACK TO s", "COMMIT"):
+            link.query(statement)
+    assert lone.describe() == "no rows"
+    assert not lone.rewind()
+    lone.assert_restored()
+
+
+def test_hidden_events_and_large_keyless_tables_are_predicted(lone, monkeypatch):
+    lone.begin(*LARGE_KEYLESS)
+    assert not lone.predictions()
+    monkeypatch.setattr(rewind_tables, "_MAX_SCANNED_ROWS", 100_000)
+    assert "a large table that has no primary key: work.t" in lone.predictions()
+    lone.begin("CREATE EVENT e ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY DO DO 1")
+    with lone.setting("event_scheduler", "ON"):
+        wait_until(lambda: "scheduled events that orchestray's account cannot see" in lone.predictions())
+
+
+def test_a_slow_undo_is_rolled_back(lone, monkeypatch):
+    monkeypatch.setattr(rewinding, "_UNDO_SECONDS", 0.01)
+    lone.begin(*LARGE_KEYLESS)
+    lone.run("INSERT INTO t SELECT -id, 0 FROM t LIMIT 200")
+    assert "takes longer than" in lone.refusal()
+    assert lone.server.variable(lone.server.flavour.read_only.replace("-", "_")) == "1"
+
+
+@pytest.mark.long
+def test_a_cascade_is_refused_if_it_was_not_logged_before_the_restart(mysqld):
+    with lone_server(mysqld, **{"loose-innodb-native-foreign-keys": "ON"}) as lone:
+        lone.begin(*with_child("ON DELETE CASCADE"))
+        assert "cascades: work.t" in lone.predictions()
+        lone.run("DELETE FROM t WHERE id = 1")
+        lone.server.options["loose-innodb-native-foreign-keys"] = "OFF"
+        lone.server.restart()
+        assert lone.logs_cascades and "cascades" in lone.refusal()
 
 
 @pytest.mark.parametrize(
@@ -213,7 +270,7 @@ def test_a_functional_index_is_refused_only_if_it_depends_on_the_time_zone(lone)
     assert not lone.rewind()
     lone.begin(*TABLE, "ALTER TABLE t ADD at TIMESTAMP NULL, ADD KEY ((DATE(at)))")
     lone.run(CHANGE)
-    assert "depends on the time zone" in lone.refusal()
+    assert "the TIMESTAMP column at" in lone.refusal()
 
 
 def test_a_privileged_job_cannot_write_during_the_undo_and_a_long_query_delays_nothing(lone, monkeypatch):
@@ -269,6 +326,7 @@ def test_the_features_of_mariadb_are_refused(lone):
         ((*TABLE, "ALTER TABLE t ADD z TEXT COMPRESSED"), CHANGE, "unsupported type"),
     ):
         lone.begin(*schema)
+        assert words.replace("unsupported type", "compressed column") in lone.predictions()
         lone.run(write)
         assert words in lone.refusal()
     lone.begin(*TABLE, "ALTER TABLE t ADD z TEXT")
@@ -305,12 +363,11 @@ def test_an_encrypted_log_is_refused(tmp_path):
 
 
 def test_without_its_check_a_cascade_diverges_silently(lone, monkeypatch):
-    monkeypatch.setattr(rewind_checks, "_cascade_problems", lambda *_: ())
+    monkeypatch.setattr(rewind_tables, "_cascade_problems", lambda *_: ())
     lone.begin(*with_child("ON DELETE CASCADE"))
     lone.run("DELETE FROM t WHERE id = 1")
     assert not lone.rewind()
-    logs_cascades = lone.server.variable("version").startswith("9.")
-    assert (lone.read_rows() == lone.rows) == logs_cascades
+    assert (lone.read_rows() == lone.rows) == lone.logs_cascades
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""On random schemas and transactions, an undo restores every row or is refused.
+"""On random schemas and transactions, an undo restores every row and index, or is refused.
 
 ORCHESTRAY_TEST_REWIND_SEEDS, such as 1000-1199, selects other seeds.
 """
@@ -15,6 +15,7 @@ from services.mysql.binlog_dump import dump_tail
 from services.mysql.connection import Connection
 from services.mysql.row_events import parse_transactions
 from services.mysql.row_images import UnreadableEventError
+from tests.integration.rewind.expressions import COLUMNS, DEPENDENT, INDEPENDENT
 from tests.support.mysql.all_types import column_types, literal
 
 FIRST, LAST = map(int, os.environ.get("ORCHESTRAY_TEST_REWIND_SEEDS", "1-4").split("-"))
@@ -27,16 +28,33 @@ class Workload:
         self.random = random = randomness.Random(seed)
         types = list(column_types(lone.server.variable("version")).items())
         self.tables = {f"t{number}": random.sample(types, random.randint(1, 14)) for number in range(3)}
+        self.time_zone = random.choice(("+00:00", "+02:00", "-09:30"))
+        self.depends_on_session = False
+
+    def add_expressions(self, lone):
+        random = self.random
+        for name in self.tables:
+            is_dependent = random.random() < 0.1
+            text, kind = random.choice(list((DEPENDENT if is_dependent else INDEPENDENT).items()))
+            column = f"e {kind} AS ({text}) {random.choice(('VIRTUAL', 'STORED'))}"
+            forms = [column, f"{column}, ADD KEY (e)", *([] if "''" in text else [f"KEY (({text}))"])]
+            with suppress(pymysql.Error):  # each version forbids some of them
+                lone.run(f"ALTER TABLE {name} ADD {random.choice(forms)}")
+                self.depends_on_session |= is_dependent
+        lone.kept, lone.rows = lone.gtids(), lone.read_rows()
 
     def schema(self):
         random = self.random
         for number, (name, columns) in enumerate(self.tables.items()):
-            parts = ["id INT PRIMARY KEY", "parent INT", "u INT UNIQUE"]
+            parts = ["id INT PRIMARY KEY", "parent INT", "u INT UNIQUE", COLUMNS]
+            is_keyless = number == 2 and random.random() < 0.7
+            if is_keyless:
+                parts[0], parts[2] = "id INT", random.choice(("u INT", "u INT UNIQUE", "u INT, KEY (u)"))
             parts += (f"c{at} {kind}" for at, (kind, _) in enumerate(columns))
             if random.random() < 0.3:
                 parts.append(f"g INT AS (u * 2) {random.choice(('VIRTUAL', 'STORED'))}")
             if random.random() < 0.5:
-                referenced = f"t{random.randint(0, number)} ({random.choice(('id', 'u'))})"
+                referenced = f"t{random.randint(0, number - is_keyless)} ({random.choice(('id', 'u'))})"
                 parts.append(f"FOREIGN KEY (parent) REFERENCES {referenced} {random.choice(ACTIONS)}")
             yield f"CREATE TABLE {name} ({', '.join(parts)})"
         if random.random() < 0.4:
@@ -65,6 +83,8 @@ class Workload:
                 f"UPDATE {name} SET {change} WHERE id <= {row}",
                 f"UPDATE {name} SET {random.choice(('id = id', 'u = u'))} + 20 WHERE id = {row}",
                 f"DELETE FROM {name} WHERE id % 7 = {row % 7}",
+                f"UPDATE {name} SET n = n + 1, d = d + INTERVAL 1 HOUR WHERE id <= {row} LIMIT 3",
+                f"INSERT INTO {name} (id) VALUES ({row}), ({row})",
                 "SAVEPOINT s",
                 "ROLLBACK TO s",
             )
@@ -74,6 +94,7 @@ class Workload:
         with server.root() as link:
             for statement in ("SET sql_mode = ''", "SET NAMES utf8mb4", "USE work"):
                 link.query(statement)
+            link.query(f"SET time_zone = '{self.time_zone}'")
             for _ in range(self.random.randint(1, 5)):
                 link.query("BEGIN")
                 for _ in range(self.random.randint(1, 4)):
@@ -86,13 +107,15 @@ class Workload:
 @pytest.mark.parametrize("seed", range(FIRST, LAST + 1))
 def test_an_undo_restores_every_row_or_is_refused(lone, seed, record_property):
     workload = Workload(lone, seed)
-    lone.begin(*workload.schema())
+    lone.begin(*workload.schema(), time_zone=workload.time_zone)
+    workload.add_expressions(lone)
     workload.write(lone.server)
     before = lone.read_rows(), lone.gtids()
     why = lone.rewind()
     record_property("refusal", why)
     if why:
-        assert "cascades" in why or "MyISAM" in why, why
+        reasons = {"cascades": not lone.logs_cascades, "session": workload.depends_on_session, "MyISAM": True}
+        assert any(words in why for words, is_possible in reasons.items() if is_possible), why
         assert (lone.read_rows(), lone.gtids()) == before
     else:
         lone.assert_restored()

@@ -18,6 +18,7 @@ from tests.integration.rewind.crashes import (
     await_rewind,
     crash,
     rewindable_cluster,
+    tags_of,
 )
 from tests.support.changes.dba_actions import commit, run_command
 from tests.support.nodes.releases import check_out
@@ -27,10 +28,6 @@ pytestmark = pytest.mark.long
 CRASHES = int(os.environ.get("ORCHESTRAY_TEST_REWIND_CRASHES", "2"))
 STALLED = "cannot continue yet"
 STEPS = ("undo-transactions", "verify-undo", "reset-position")
-
-
-def tags_of(cluster, server):
-    return run_command(cluster, "tags", "-i", server.key).stdout
 
 
 def await_interruption(cluster):

@@ -12,12 +12,15 @@ from services.analysis.readers import ReaderTracker, ReadState, ReadVerdict
 from services.integrations.proxies.haproxy import AgentRequestError, agent_check_response
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.keys import InstanceKey
+from services.model.records.durability_record import DurabilityRecord, Protection
 from services.node.haproxy_agent import HAProxyAgent
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import ALONE, R1, M, master, replica, snapshot
 
 UNREACHABLE_FIELDS = {"last_check_outcome": CheckOutcome.UNREACHABLE}
 STOPPED_FIELDS = {"receiver_state": ThreadState.STOPPED}
+LOGGING_FIELDS = {"log_bin_enabled": True, "log_replica_updates_enabled": True, "gtid_mode": "ON"}
+PROTECTED_FIELDS = {"durability": DurabilityRecord(protection=Protection.PROTECTED)}
 
 
 def _response(line: str, of_master: dict, of_replica: dict) -> str:
@@ -45,6 +48,25 @@ def _response(line: str, of_master: dict, of_replica: dict) -> str:
         (f"reader {R1} orders", {}, {"is_downtimed": True}, "down #downtimed"),
         (f"reader {R1} orders", {}, STOPPED_FIELDS, "down #not replicating"),
         (f"reader {R1} orders", UNREACHABLE_FIELDS, STOPPED_FIELDS, ""),
+        (f"binlog {M} orders", UNREACHABLE_FIELDS, {}, "down #the master"),
+        (f"binlog {ALONE} orders", {}, {}, "down #not a replica"),
+        *(
+            (f"binlog {R1} orders", of_master, LOGGING_FIELDS | of_replica, expected)
+            for of_master, of_replica, expected in (
+                ({}, {}, "ready up"),
+                ({}, {"replication_lag_seconds": 900}, "ready up"),
+                ({}, UNREACHABLE_FIELDS, ""),
+                (UNREACHABLE_FIELDS, STOPPED_FIELDS, ""),
+                ({}, STOPPED_FIELDS, "down #not replicating"),
+                ({}, {"sql_delay_seconds": 1}, "down #delayed"),
+                ({}, {"has_replication_filters": True}, "down #filtered"),
+                ({}, {"binlog_filters": "Binlog_Do_DB=app"}, "down #filtered"),
+                ({}, {"log_replica_updates_enabled": False}, "down #does not log its updates"),
+                ({}, {"has_skipped_transaction": True}, "down #has skipped a transaction"),
+                (PROTECTED_FIELDS, {"semi_sync_replica_status": True}, "ready up"),
+                (PROTECTED_FIELDS, {"semi_sync_replica_status": False}, "down #does not acknowledge commits"),
+            )
+        ),
     ],
 )
 def test_the_response_reflects_the_servers_role_and_state(

@@ -1,0 +1,45 @@
+"""Tells a clean shutdown from a crash by the end of the binary log that was open at the time."""
+
+from __future__ import annotations
+
+import time
+
+from services.model.coordinates import BinlogCoordinates
+from services.model.keys import InstanceKey
+from services.mysql.connection import Connection, Login
+from services.mysql.errors import MySQLError
+from services.mysql.literals import quoted_file
+
+__all__ = ["was_shut_down_cleanly"]
+
+_SECONDS = 10.0
+_EVENTS_PER_QUERY = 5000
+_FIRST_POSITION = 4
+
+
+async def was_shut_down_cleanly(key: InstanceKey, login: Login, since: BinlogCoordinates) -> bool:
+    """Return whether the run that wrote this position is known to have ended with a Stop event."""
+    deadline = time.monotonic() + _SECONDS
+    try:
+        async with await Connection.open(key, login, timeout=_SECONDS) as connection:
+            (logs,) = await connection.query("SHOW BINARY LOGS", timeout=_SECONDS)
+            files = [str(log["Log_name"]) for log in logs]
+            for file in files[files.index(since.log_file) :]:
+                position = since.log_pos if file == since.log_file else _FIRST_POSITION
+                if (last := await _last_event_type(connection, file, position, deadline)) != "Rotate":
+                    return last == "Stop"
+    except (MySQLError, ValueError):  # the log is truncated, or gone
+        return False
+    return False
+
+
+async def _last_event_type(connection: Connection, file: str, position: int, deadline: float) -> str:
+    while time.monotonic() < deadline:
+        (events,) = await connection.query(
+            f"SHOW BINLOG EVENTS IN {quoted_file(file)} FROM {position} LIMIT {_EVENTS_PER_QUERY}",
+            timeout=_SECONDS,
+        )
+        if len(events) < _EVENTS_PER_QUERY:
+            return str(events[-1]["Event_type"]) if events else ""
+        position = int(events[-1]["Pos"])
+    return ""

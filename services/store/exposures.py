@@ -1,0 +1,52 @@
+"""Stores which binary log readers were exposed to lost transactions.
+
+An exposure lasts as long as its server has the tag. A tag's value is too short for the details, so they are
+in an attribute. Members of earlier releases can apply both writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import replace
+
+import msgspec
+
+from services.model.keys import InstanceKey
+from services.model.records.exposure import Exposure
+from services.model.records.recoveries import AuditEntry
+from services.model.records.registrations import HostAttribute, InstanceTag
+from services.model.tags import EXPOSED_READERS
+from services.store.store import Store
+
+__all__ = ["add_exposure", "read_exposures"]
+
+_MAX_NAMES, _MAX_GTID_SETS = 100, 10
+"""These keep the details within a TEXT column."""
+
+
+async def read_exposures(store: Store, tagged: Collection[InstanceKey]) -> tuple[Exposure, ...]:
+    """Return the exposures of these servers, which have the tag. Raises StoreError."""
+    found = []
+    for attribute in await store.attributes.named(EXPOSED_READERS) if tagged else ():
+        with suppress(msgspec.DecodeError):  # a user's own attribute of that name
+            found.append(msgspec.json.decode(attribute.value, type=Exposure))
+    return tuple(exposure for exposure in found if exposure.server in tagged)
+
+
+async def add_exposure(store: Store, new: Exposure, at: str) -> None:
+    """Store an exposure, together with an earlier one that has not been cleared. Raises StoreError."""
+    key = new.server
+    parts = (new, *await read_exposures(store, await store.tags.keys_with(EXPOSED_READERS) & {key}))
+    merged = replace(
+        new,
+        readers=tuple(sorted({name for part in parts for name in part.readers}))[:_MAX_NAMES],
+        tables=tuple(sorted({name for part in parts for name in part.tables}))[:_MAX_NAMES],
+        gtids=tuple(dict.fromkeys(gtids for part in parts for gtids in part.gtids))[:_MAX_GTID_SETS],
+    )
+    details = msgspec.json.encode(merged).decode()
+    await store.attributes.put(
+        HostAttribute(hostname=str(key), name=EXPOSED_READERS, value=details, submitted_at=at)
+    )
+    audit = AuditEntry(at=at, type=EXPOSED_READERS, instance=key, message=merged.reason)
+    await store.tags.put(InstanceTag(key=key, name=EXPOSED_READERS, value=""), audit)
