@@ -24,6 +24,8 @@ from services.store.store import Store
 __all__ = ["fence_deposed"]
 
 _QUERY_SECONDS = 1.0
+_FENCE_SECONDS = 5.0
+"""Disabling semi-sync can take seconds. A second attempt could not prove that the commits were waiting."""
 
 
 async def fence_deposed(
@@ -53,7 +55,7 @@ async def fence_deposed(
         session = await FencedSession.open(instance.key, login, lease)
         try:
             if not is_fenced(instance):
-                await fence(session, step="deposed")
+                await fence(session, step="deposed", timeout=_FENCE_SECONDS)
             for channel in receiving:  # it would get ahead of its successor
                 with session.on_channel(channel.name):
                     await session.act(session.dialect.stop_receiver, step="deposed")

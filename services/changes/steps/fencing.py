@@ -71,14 +71,14 @@ class Client:
     """Whether a global read lock holds up its statement, unless that only configures replication."""
 
 
-async def fence(session: FencedSession, *, step: str) -> None:
+async def fence(session: FencedSession, *, step: str, timeout: float = 1.5) -> None:
     """Set the server read-only and kill its client connections. May raise the same errors as ``act``."""
     for attempt in range(_ATTEMPTS):
-        pending_set = asyncio.ensure_future(session.set_read_only(step=step))
+        pending_set = asyncio.ensure_future(session.set_read_only(step=step, timeout=timeout))
         try:
             await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
             if not pending_set.done():
-                await _unblock_read_only(session, pending_set, step)
+                await _unblock_read_only(session, pending_set, step, timeout)
             await pending_set
             break
         except StatementError as error:  # lock wait timeout (1205)
@@ -89,7 +89,9 @@ async def fence(session: FencedSession, *, step: str) -> None:
     await kill_client_sessions(session, step=step)
 
 
-async def _unblock_read_only(session: FencedSession, pending_set: asyncio.Task[None], step: str) -> None:
+async def _unblock_read_only(
+    session: FencedSession, pending_set: asyncio.Task[None], step: str, timeout: float
+) -> None:
     """Use a second session to kill the connections and release the commits that block ``pending_set``."""
     second = await session.second_session()
     try:
@@ -98,7 +100,7 @@ async def _unblock_read_only(session: FencedSession, pending_set: asyncio.Task[N
                 killed = await kill_client_sessions(second, step=step)
                 await asyncio.wait({pending_set}, timeout=_KILLED_SECONDS)
                 if not pending_set.done() and not await _could_report_success(second, killed):
-                    await _release_waiting_commits(second, step)
+                    await _release_waiting_commits(second, step, timeout)
             await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
     finally:
         await second.close()
@@ -148,10 +150,10 @@ async def list_clients(session: FencedSession) -> list[Client]:
     ]
 
 
-async def _release_waiting_commits(session: FencedSession, step: str) -> None:
+async def _release_waiting_commits(session: FencedSession, step: str, timeout: float) -> None:
     for names in (NEW_NAMES, OLD_NAMES):
         try:
-            await session.act(f"SET GLOBAL {names.source_enabled} = 0", step=step)
+            await session.act(f"SET GLOBAL {names.source_enabled} = 0", step=step, timeout=timeout)
         except StatementError as error:
             if error.errno != _UNKNOWN_VARIABLE:
                 raise

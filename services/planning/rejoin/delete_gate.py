@@ -111,7 +111,7 @@ class DeleteFacts:
     promotions: tuple[Promotion, ...] | None = None
     """Every promotion from the failover up to the current master."""
 
-    unpolled_replicas: tuple[str, ...] = ()
+    unpolled_replicas: tuple[str, ...] | None = None
     """The replicas outside the cluster that the server's last poll lists."""
 
     local_tables: tuple[str, ...] | None = None
@@ -252,6 +252,8 @@ def _why_promotion_unsafe(promotion: Promotion) -> str:
 
 
 def _check_no_replicas(facts: DeleteFacts) -> str:
+    if facts.unpolled_replicas is None:
+        return "it is unknown whether it has replicas"
     if not facts.unpolled_replicas:
         return ""
     return (

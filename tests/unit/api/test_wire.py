@@ -70,6 +70,9 @@ IsReadOnly Reasons Severity
 NOT_ON_THE_WIRE = {
     "has_skipped_transaction",
     "is_half_rewound",
+    "exposures",
+    "may_reorder_commits",
+    "unverified_tables",
     "is_retired",
     "is_unrouted",
     "has_booted_as_source",

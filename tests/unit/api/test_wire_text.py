@@ -25,6 +25,7 @@ from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterRecord
 from services.model.records.departure import Departure, Position
 from services.model.records.durability_record import DurabilityRecord
+from services.model.records.exposure import Exposure
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.model.topology.tree import Topology
@@ -53,6 +54,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
         st.builds(ReportedReplica, hostname=_TEXTS, server_uuid=_TEXTS), max_size=2
     ).map(tuple),
     tuple[DumpThread, ...]: st.just(()),
+    tuple[Exposure, ...]: st.just(()),
     tuple[tuple[str, str], ...] | None: st.none(),
     tuple[tuple[Feature, str], ...]: st.just(()),
     tuple[tuple[InstanceKey, str], ...]: st.just(()),
