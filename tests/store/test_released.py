@@ -39,6 +39,7 @@ WRITTEN_AT = {
     "baea723": "2026-12-26T11:21:37Z",
     "0fbb477": "2026-12-30T20:15:36Z",
     "fdc398e2": "2027-01-01T10:30:45Z",
+    "bec5dec0": "2027-01-02T15:50:37Z",
 }
 VOLATILE_FIELDS = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
