@@ -30,7 +30,14 @@ def test_each_guarantee_gate_and_backend_cites_at_least_one_test() -> None:
     promises = re.findall(r"^\* \*\*([A-Z])\*\* \S", TESTS, re.MULTILINE)
     setups = re.findall(r"^\| (\d+) \| ", read_page("deploy/install"), re.MULTILINE)
     cited = cited_tests(TESTS)
-    assert list(cited) == [*promises, *setups, *GATES, *BACKENDS, "Released stores"]
+    assert list(cited) == [
+        *promises,
+        *setups,
+        *GATES,
+        "Readers of the binary log",
+        *BACKENDS,
+        "Released stores",
+    ]
     assert len(promises) > 20 and setups
     assert all(cited.values())
 

@@ -112,7 +112,8 @@ def polled_obstacles(server: Instance) -> Iterator[str]:
         unseen = "" if server.scheduled_events else " that orchestray's account cannot see"
         yield (
             f"scheduled events{unseen} may write there: once it is replaced, run SET GLOBAL "
-            "event_scheduler = OFF there, or have its option file set that"
+            "event_scheduler = OFF there, or set that in the option file, together with the key "
+            "MoveScheduledEvents, which starts the scheduler on the master"
         )
     yield from gtid_problems(_logged_by(server))
 

@@ -21,7 +21,7 @@ from services.changes.executor import ALL_ACTIONS
 from services.changes.failover import deposed
 from services.changes.preflight import Forecast
 from services.changes.steps.replication_account import ChannelTemplate
-from services.healing import deletions, incomplete_copies, rebuilds
+from services.healing import deletions, hidden_differences, incomplete_copies, rebuilds
 from services.host import times
 from services.mysql.connection import Connection
 from services.mysql.session import FencedSession
@@ -103,6 +103,8 @@ def simulated_io(clock: Clock, steps: WalkSteps, copies: Copies) -> Iterator[Non
         (rebuilds, "copy_channel", _returning(ChannelTemplate())),
         (deletions, "read_catalog", copies.read_catalog),
         (deletions, "read_binlog_start_gtids", copies.read_binlog_start_gtids),
+        (hidden_differences, "read_nontransactional_tables", copies.read_nontransactional_tables),
+        (hidden_differences, "was_shut_down_cleanly", _returning(False)),
         (incomplete_copies, "read_emptied_tables", copies.read_emptied_tables),
         (saved_transactions, "_dump", copies.read_transactions),
         (saved_transactions, "_dump_to_file", copies.save_transactions),

@@ -49,6 +49,12 @@ class Copies:
 
     # Evidence for the delete gate
 
+    async def read_nontransactional_tables(
+        self, _key: InstanceKey, _login: object
+    ) -> tuple[frozenset[str], bool]:
+        """This draws no delay, which would shift the timing of the frozen walks."""
+        return frozenset([_MYISAM] if self._site.walk.schema == "MyISAM" else []), True
+
     async def read_catalog(self, key: InstanceKey, _login: object, *, for_clone: bool) -> Catalog:
         host = await self._reach(key)
         tables = ["other.rows" if host.is_stranger else "app.rows"] * bool(host.rows | host.gaps)

@@ -47,7 +47,7 @@ class Session:
     async def read_channel(self) -> dict[str, str] | None:
         return None if (await self._steps.reach(self.key)).source is None else {}
 
-    async def fence(self, *, step: str) -> None:
+    async def fence(self, *, step: str, timeout: float = 0.0) -> None:
         (await self._steps.reach(self.key)).set_read_only()
 
     async def read(self, statement: str) -> Rows:
