@@ -5,7 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-__all__ = ["Image", "RowChange", "TableName", "Transaction"]
+__all__ = ["COMPUTING_MODES", "Image", "RowChange", "TableName", "Transaction"]
+
+COMPUTING_MODES = {
+    "NO_UNSIGNED_SUBTRACTION": 1 << 6,
+    "PAD_CHAR_TO_FULL_LENGTH": 1 << 31,
+    "TIME_TRUNCATE_FRACTIONAL": 1 << 32,
+    "TIME_ROUND_FRACTIONAL": 0,  # only MariaDB has it
+}
+"""The SQL modes that change the value of an expression, each with its bit in MySQL's events."""
 
 Image = tuple[bytes | None, ...]
 """The fields of one row, in the order of its columns. None is NULL."""
@@ -30,6 +38,8 @@ class RowChange:
     after: Image | None
     logs_cascades: bool = False
     """Whether the event says that any child rows that a foreign key changed are in the log too."""
+    sql_modes: frozenset[str] = frozenset()
+    """The client's `COMPUTING_MODES`, as far as the log shows them."""
 
 
 @dataclass(frozen=True, slots=True)

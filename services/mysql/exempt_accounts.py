@@ -30,7 +30,8 @@ _GRANTS = (
 )
 _WRITING = (
     r"(?i)\\b((insert|replace|truncate)\\b(?!\\s*[(])|"  # with a parenthesis, these are functions
-    r"(update|delete|call|execute|create|alter|drop|rename|nextval|setval|next\\s+value)\\b)"
+    r"(update|delete|call|execute|create|alter|drop|rename|grant|revoke|optimize|analyze|repair|flush|"
+    r"set\\s+(password|default\\s+role)|nextval|setval|next\\s+value)\\b)"
 )
 _ROUTINES = (
     "SELECT db, name, type, definer, security_type = 'DEFINER' AS uses_definer, "
@@ -142,15 +143,15 @@ async def read_exempt_accounts(
     granted_roles: dict[tuple[str, str], list[str]] = {}
     for row in roles:
         granted_roles.setdefault((str(row["user"]), str(row["host"])), []).append(str(row["role"]))
-    found, definers = [], set[str]()
+    found, definers = [], dict[tuple[str, str], bool]()
     for row in accounts:
         user, host = str(row["user"]), str(row["host"])
         holders = {_quoted(user, host): own_privileges.get(f"'{user}'@'{host}'", [])}
         direct = [user] if row["is_role"] else granted_roles.get((user, host), [])
         for role in _with_inherited([_EVERYONE, *direct], granted_roles):
             holders[role if role == _EVERYONE else _quoted(role)] = role_privileges.get(role, [])
-        if revokes := tuple(_revoke(held, holder) for holder, held in holders.items() if held):
-            definers.add(f"{user}@{host}")
+        revokes = tuple(_revoke(held, holder) for holder, held in holders.items() if held)
+        definers[user, host] = bool(revokes)
         if revokes and _can_log_in(row):
             is_local = host in _LOCAL_HOSTS or host == str(ours["host"]).lower()
             found.append(ExemptAccount(user, host, revokes, is_local or f"{user}@{host}" == ours["account"]))
@@ -164,7 +165,16 @@ def _loaded_access(account: Row, dialect: Dialect) -> int:
     return access | _ACCESS_BITS["READ_ONLY ADMIN"] if is_old and access & _ACCESS_BITS["SUPER"] else access
 
 
-def _exempt_routines(routines: Sequence[Row], definers: set[str]) -> tuple[ExemptRoutine, ...]:
+def _exempt_routines(
+    routines: Sequence[Row], definers: dict[tuple[str, str], bool]
+) -> tuple[ExemptRoutine, ...]:
+    """``definers`` says for each account and role whether it is exempt."""
+    users = {user for (user, _), is_exempt in definers.items() if is_exempt}
+
+    def is_exempt(definer: str) -> bool:
+        user, _, host = definer.rpartition("@") if "@" in definer else (definer, "", "")
+        return definers.get((user, host), user in users)  # the server also matches hosts by pattern
+
     # Any expression can call such a function, which then runs as the calling routine's definer.
     may_any_write = any(
         row["type"] == "FUNCTION" and row["may_write"] and not row["uses_definer"] for row in routines
@@ -172,7 +182,7 @@ def _exempt_routines(routines: Sequence[Row], definers: set[str]) -> tuple[Exemp
     return tuple(
         ExemptRoutine(str(row["type"]), str(row["db"]), str(row["name"]))
         for row in routines
-        if row["uses_definer"] and row["definer"] in definers and (row["may_write"] or may_any_write)
+        if row["uses_definer"] and is_exempt(str(row["definer"])) and (row["may_write"] or may_any_write)
     )
 
 

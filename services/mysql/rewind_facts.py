@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
-from collections.abc import Collection
+from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
 from services.model.abilities import Feature
-from services.model.row_changes import TableName
+from services.model.row_changes import COMPUTING_MODES, TableName
 from services.model.versions import Version
 from services.mysql.catalog import IN_USER_SCHEMA
 from services.mysql.connection import Connection, Row
@@ -34,6 +34,7 @@ _COLUMNS = (
 _UNSUPPORTED_TYPE = re.compile(r"(COMPRESSED|mariadb-5\.3|5\.5 binary format) ?\*/$")
 _FRESH_STATISTICS = "SET autocommit = 1 /*!80003 , information_schema_stats_expiry = 0 */"
 """MySQL 8 would otherwise return the estimate of up to a day ago."""
+_SHORT_ROW_BYTES = 40
 _FOREIGN_KEYS = (
     "SELECT ID AS id, REF_NAME AS parent, TYPE AS actions FROM information_schema.{list} WHERE TYPE & 15; "
     "SELECT ID AS id, REF_COL_NAME AS name FROM information_schema.{list}_COLS"
@@ -62,7 +63,8 @@ async def read_rewind_facts(connection: Connection, names: Collection[TableName]
         grant = f"GRANT {', '.join(missing or ['REFERENCES'])} ON *.* TO {account_of(grants)}"
         return replace(facts, missing_grant=grant if missing else f"remove its partial revokes, or {grant}")
     dialect = dialect_for(version)
-    foreign = "INNODB_FOREIGN" if not dialect.mariadb and dialect.since >= (8,) else "INNODB_SYS_FOREIGN"
+    innodb = "INNODB" if not dialect.mariadb and dialect.since >= (8,) else "INNODB_SYS"
+    foreign = f"{innodb}_FOREIGN"
     queries = dialect.binary_log_status, "XA RECOVER", _OTHER_ENGINES, _FOREIGN_KEYS.format(list=foreign)
     (status,), prepared, others, keys, columns = await connection.query("; ".join(queries), timeout=_SECONDS)
     has_replication_filters = any(
@@ -72,7 +74,11 @@ async def read_rewind_facts(connection: Connection, names: Collection[TableName]
     )
     tables: dict[TableName, Table] = {}
     for condition in [IN_USER_SCHEMA] if names is None else map(_is_table, names):
-        tables |= await _read_tables(connection, condition, version)
+        tables |= await _read_tables(connection, condition, variables)
+    if keyless := [name for name, table in tables.items() if not table.has_key]:
+        sizes = await _file_sizes(connection, f"{innodb}_TABLESPACES")
+        for name in keyless:
+            tables[name] = replace(tables[name], rows=await _estimate_rows(connection, name, sizes[name]))
     return replace(
         facts,
         has_filters=bool(status["Binlog_Do_DB"] or status["Binlog_Ignore_DB"]) or has_replication_filters,
@@ -88,9 +94,12 @@ def _is_table(name: TableName) -> str:
     return f"TABLE_SCHEMA = {quoted_text(name.schema)} AND TABLE_NAME = {quoted_text(name.name)}"
 
 
-async def _read_tables(connection: Connection, condition: str, version: str) -> dict[TableName, Table]:
+async def _read_tables(
+    connection: Connection, condition: str, variables: Mapping[str, str]
+) -> dict[TableName, Table]:
     """Read the definitions of the InnoDB tables that meet the condition. No table's rows are read."""
-    release = () if dialect_for(version).mariadb else Version.parse(version).numbers
+    mariadb, numbers = dialect_for(variables["version"]).mariadb, Version.parse(variables["version"]).numbers
+    release, omits_generated = () if mariadb else numbers, mariadb and numbers >= (11,)
 
     async def select(columns: str, view: str, more: str) -> dict[TableName, list[Row]]:
         (rows,) = await connection.query(
@@ -107,18 +116,20 @@ async def _read_tables(connection: Connection, condition: str, version: str) -> 
     columns, indexes = await select(_COLUMNS, "COLUMNS", "ORDER BY ORDINAL_POSITION"), {}
     if release >= (8, 0, 13):
         indexes = await select("EXPRESSION AS formula, '' AS type", "STATISTICS", "AND EXPRESSION <> ''")
+    hashed = await select("1", "STATISTICS", "AND INDEX_TYPE = 'HASH'") if omits_generated else {}
     tables = {}
     for name in kinds.keys() & columns.keys():
         own = columns[name]
         has_key = any(_text(column["role"]) == "PRI" for column in own)
-        formulas = (row for row in (*own, *indexes.get(name, ())) if row["formula"])
+        formulas = [row for row in (*own, *indexes.get(name, ())) if row["formula"]]
         tables[name] = Table(
             _text(kinds[name][0]["kind"]),
             {_text(column["name"]).lower(): _text(column["type"]) for column in own},
             has_key,
             tuple(_expression(row, is_escaped=release >= (8,)) for row in formulas),
             has_unsupported_type=any(_UNSUPPORTED_TYPE.search(_text(column["whole"])) for column in own),
-            rows=0 if has_key else await _estimate_rows(connection, name),
+            has_unlogged_columns=omits_generated and bool(formulas or name in hashed),
+            sql_modes=frozenset(variables["sql_mode"].split(",")).intersection(COMPUTING_MODES),
         )
     return tables
 
@@ -133,13 +144,28 @@ def _expression(row: Row, *, is_escaped: bool) -> Expression:
     return Expression(text, _text(row["type"]))
 
 
-async def _estimate_rows(connection: Connection, name: TableName) -> int:
+async def _file_sizes(connection: Connection, view: str) -> Counter[tuple[str, ...]]:
+    """Return the bytes in the files of each table that has its own, by schema and name."""
+    (rows,) = await connection.query(
+        f"SELECT NAME, FILE_SIZE FROM information_schema.{view}", timeout=_SECONDS
+    )
+    sizes = Counter[tuple[str, ...]]()
+    for row in rows:
+        sizes[tuple(_text(row["NAME"]).partition("#")[0].split("/"))] += int(row["FILE_SIZE"] or 0)
+    return sizes
+
+
+async def _estimate_rows(connection: Connection, name: TableName, file_bytes: int) -> int:
+    """Return InnoDB's estimate, plus the rows in any part of the file that outdated statistics omit."""
     *_, rows = await connection.query(
-        f"{_FRESH_STATISTICS}; SELECT TABLE_ROWS AS count FROM information_schema.TABLES "
-        f"WHERE {_is_table(name)}",
+        f"{_FRESH_STATISTICS}; SELECT TABLE_ROWS AS count, 2 * (DATA_LENGTH + INDEX_LENGTH + DATA_FREE) "
+        f"AS explained FROM information_schema.TABLES WHERE {_is_table(name)}",
         timeout=_SECONDS,
     )
-    return max((int(row["count"] or 0) for row in rows), default=0)
+    return sum(
+        int(row["count"] or 0) + max(0, file_bytes - int(row["explained"] or 0)) // _SHORT_ROW_BYTES
+        for row in rows
+    )
 
 
 def _text(value: object) -> str:

@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from services.model.row_changes import RowChange, TableName, Transaction
+from services.model.row_changes import COMPUTING_MODES, RowChange, TableName, Transaction
 from services.mysql.row_images import (
     Cursor,
     TableMap,
@@ -79,6 +79,7 @@ class _Parser:
         self.format_event, self.gtid = b"", ""
         self.transactions: list[Transaction] = []
         self._changes: list[RowChange] = []
+        self._sql_modes = frozenset[str]()
         self._tables: dict[int, tuple[TableMap, bytes]] = {}
         self._max_rows, self._rows, self._max_bytes, self._bytes = max_rows, 0, max_bytes, 0
 
@@ -118,14 +119,17 @@ class _Parser:
         elif kind in (*_V1_ROWS, *_V2_ROWS):
             self._read_rows(kind, body)
         elif kind == _XID:
-            self.transactions.append(Transaction(self.gtid, tuple(self._changes)))
-            self.gtid, self._changes, self._tables = "", [], {}
+            self._end_transaction()
         elif kind == _QUERY:
             self._check_query(body)
         elif kind == _PAYLOAD:
             self._parse_payload(event)
         elif kind not in _COMMENTS:
             raise self._refusal(f"has an event of the unknown type {kind}")
+
+    def _end_transaction(self) -> None:
+        self.transactions.append(Transaction(self.gtid, tuple(self._changes)))
+        self.gtid, self._changes, self._tables, self._sql_modes = "", [], {}, frozenset()
 
     def _parse_payload(self, event: bytes) -> None:
         inner = Cursor(decompress_payload(event, self._max_bytes - self._bytes + 1))
@@ -138,8 +142,13 @@ class _Parser:
     def _check_query(self, body: Cursor) -> None:
         body.take(8)  # the thread and the duration
         schema_bytes, _, status_bytes = body.unsigned(1), body.take(2), body.unsigned(2)
-        body.take(status_bytes + schema_bytes + 1)
-        text = body.rest()
+        status, _, text = body.take(status_bytes), body.take(schema_bytes + 1), body.rest()
+        if text == b"BEGIN" and status[0:6:5] == b"\0\1":  # the codes of the flags and of sql_mode
+            mode = int.from_bytes(status[6:14], "little")
+            self._sql_modes = frozenset(name for name, bit in COMPUTING_MODES.items() if mode & bit)
+        if text == b"COMMIT" and not self._tables:
+            self._end_transaction()
+            return
         if text == b"COMMIT" or text.startswith(b"ROLLBACK"):
             raise self._refusal("may have changed a sequence, or a table of another engine such as MyISAM")
         if text != b"BEGIN" and not text.startswith(b"SAVEPOINT "):
@@ -163,7 +172,9 @@ class _Parser:
             raise self._refusal(f"lacks some columns of {table.table} (binlog_row_image)")
         while not body.is_at_end:
             before, after = (read_image(body, table) if has else None for has in (has_before, has_after))
-            self._changes.append(RowChange(table.table, table_map, before, after, logs_cascades))
+            self._changes.append(
+                RowChange(table.table, table_map, before, after, logs_cascades, self._sql_modes)
+            )
             self._rows += 1
             if self._rows > self._max_rows:
                 raise UnreadableEventError(f"the transactions change more than {self._max_rows} rows")

@@ -62,6 +62,7 @@ _DATE_FUNCTIONS = {
         _Kind.PLAIN,
     ),
     "extract": _Kind.PLAIN,
+    "yearweek": _Kind.PLAIN,
     "date_format": _Kind.TEXT,
     **dict.fromkeys(_words("last_day from_days makedate"), _Kind.DATE),
 }
@@ -69,6 +70,7 @@ _CLOCK_FUNCTIONS = {
     **dict.fromkeys(_words("hour minute second microsecond time_to_sec"), _Kind.PLAIN),
     **dict.fromkeys(_words("timediff sec_to_time maketime"), _Kind.CLOCK),
 }
+_SEPARATORS, _COMPARISONS = _words(", ) and or xor when then else"), _words("= < > in like")
 _CHOICES = _words("if ifnull nullif coalesce least greatest cast")
 _FUNCTIONS = _NUMBER_FUNCTIONS | _TEXT_FUNCTIONS | _CHOICES | {*_DATE_FUNCTIONS, *_CLOCK_FUNCTIONS}
 
@@ -117,23 +119,28 @@ def _combine(*kinds: _Kind) -> _Kind:
 class _Reader:
     def __init__(self, expression: Expression, column_types: Mapping[str, str]) -> None:
         self._expression, self._types = expression, column_types
-        self._tokens: Iterator[re.Match[str]] = _TOKEN.finditer(expression.text)
+        self._tokens: Iterator[re.Match[str]] = _TOKEN.finditer(f"{expression.text})")
 
     def read_arguments(self, depth: int) -> list[_Kind]:
         """Read up to the closing parenthesis, and return the kind of each comma-separated part."""
         if depth > _MAX_DEPTH:
             raise _DependencyError("too many nested parentheses")
-        arguments = [_Kind.PLAIN]
+        arguments, operands, compares = [_Kind.PLAIN], _Kind.PLAIN, False
         for token in self._tokens:
-            if token[0] == ")" and depth:
-                return arguments
-            if token[0] == ",":
+            word = token[0].lower()
+            if word not in _SEPARATORS:
+                operands = _combine(operands, self._kind_of(token, depth))
+                compares = compares or word in _COMPARISONS
+                continue
+            arguments[-1] = _combine(arguments[-1], _Kind.PLAIN if compares else operands)
+            operands, compares = _Kind.PLAIN, False
+            if word == ",":
                 arguments.append(_Kind.PLAIN)
-            else:
-                arguments[-1] = _combine(arguments[-1], self._kind_of(token, depth))
-        if depth:
-            raise _DependencyError("an incomplete expression")
-        return arguments
+            elif word == ")" and (depth or token.end() == len(token.string)):
+                return arguments
+            elif word == ")":
+                break
+        raise _DependencyError("unbalanced parentheses")
 
     def _kind_of(self, token: re.Match[str], depth: int) -> _Kind:
         if token["call"] is not None:

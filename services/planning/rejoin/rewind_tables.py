@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from services.model.plurals import name_list, pluralize
-from services.model.row_changes import RowChange, TableName
+from services.model.row_changes import Image, RowChange, TableName
 from services.planning.rejoin.expressions import Expression, session_dependency
 
 __all__ = ["ForeignKey", "Table", "change_problems", "predict_table_problems"]
@@ -29,6 +29,10 @@ class Table:
     has_key: bool
     expressions: tuple[Expression, ...] = ()
     has_unsupported_type: bool = False
+    has_unlogged_columns: bool = False
+    """Whether updates and deletes may omit its generated or hash columns, as MariaDB 11.8 does."""
+    sql_modes: frozenset[str] = frozenset()
+    """The modes that are known to affect its expressions."""
     rows: int = 0
     """InnoDB's estimate, which is read only for a table without a key."""
 
@@ -57,12 +61,16 @@ def change_problems(
         if (table := tables.get(name)) is None:
             yield f"the table {name} is missing, or orchestray's account cannot see it"
             continue
+        table = replace(table, sql_modes=table.sql_modes.union(*(row.sql_modes for row in rows)))
+        if table.has_key and not _are_consecutive(rows):
+            yield f"the logged rows of {name} do not follow from each other, as when a row cascades to itself"
         yield from (f"{name} {problem}" for problem in _definition_problems(name, table))
         yield from _cascade_problems(name, table, [row for row in rows if not row.logs_cascades], keys)
-        scanned += _scanned_rows(table, len(rows))
+        sought = sum(row.after is not None for row in rows)  # a deleted row is simply inserted again
+        scanned += _scanned_rows(table, sought)
         if scanned > _MAX_SCANNED_ROWS:
             yield (
-                f"{name} has no primary key, so undoing {pluralize(len(rows), 'row')} there could scan "
+                f"{name} has no primary key, so undoing {pluralize(sought, 'row')} there could scan "
                 f"{scanned:,} rows, and the limit is {_MAX_SCANNED_ROWS:,}"
             )
 
@@ -75,14 +83,28 @@ def predict_table_problems(tables: Mapping[TableName, Table], keys: Sequence[For
             found.setdefault(f"changes a table that {problem}", []).append(name)
         if _scanned_rows(table, _USUAL_ROWS) > _MAX_SCANNED_ROWS:
             limit = _MAX_SCANNED_ROWS // max(table.rows, 1)
-            amount = f"more than {pluralize(limit, 'row')} of " if limit else ""
-            found.setdefault(f"changes {amount}a large table that has no primary key", []).append(name)
+            amount = f"more than {pluralize(limit, 'row')}" if limit else "a row"
+            found.setdefault(
+                f"inserts or updates {amount} of a large table that has no primary key", []
+            ).append(name)
     for verb, parents in (
         ("deletes rows", {key.parent for key in keys if key.acts_on_delete}),
         ("updates a key", {key.parent for key in keys if key.acts_on_update}),
     ):
         found[f"{verb} of a table from which a foreign key cascades"] = sorted(parents)
     yield from (f"{change}: {name_list(names)}" for change, names in found.items() if names)
+
+
+def _are_consecutive(rows: Sequence[RowChange]) -> bool:
+    """Return False if the same row image is removed, or added, twice in succession."""
+    exists: dict[Image, bool] = {}
+    for row in rows:
+        for image, is_added in ((row.before, False), (row.after, True)):
+            if image is not None:
+                if exists.get(image) is is_added:
+                    return False
+                exists[image] = is_added
+    return True
 
 
 def _scanned_rows(table: Table, undone: int) -> int:
@@ -100,6 +122,10 @@ def _definition_problems(name: TableName, table: Table) -> Iterator[str]:
         yield "has a compressed column, or one in a temporal format from before MySQL 5.6"
     if "fts_doc_id" in table.columns:
         yield "has the column FTS_DOC_ID, whose values InnoDB does not accept twice"
+    if table.has_unlogged_columns:
+        yield "has a generated column or a hash index, whose values this version may omit from the binary log"
+    if table.expressions and table.sql_modes:
+        yield f"has an expression that may depend on the session's sql_mode {min(table.sql_modes)}"
     for expression in table.expressions:
         if part := session_dependency(expression, table.columns):
             owner = "a generated column" if expression.column_type else "a functional index"

@@ -298,6 +298,15 @@ async def test_a_takeover_disconnects_the_callers_of_a_privileged_routine(versio
                     link.query("CALL app.put()")
             new.execute(re.search(r"fix: (ALTER .*)", report)[1])
             assert "despite" not in str((await run(TAKEOVER, new, old.key, dry_run=True)).plan.notes)
+            new.execute(
+                "CREATE ROLE ops",
+                "CREATE USER dba ACCOUNT LOCK",
+                "GRANT ALL ON *.* TO ops, dba",
+                f"CREATE DEFINER = ops PROCEDURE app.a() {write}",
+                "CREATE DEFINER = dba@'192.0.2.1' PROCEDURE app.b() GRANT SELECT ON app.t TO app",
+            )
+            notes = str((await run(TAKEOVER, new, old.key, dry_run=True)).plan.notes)
+            assert "(procedure app.a, procedure app.b)" in notes
     finally:
         stage.clear()
 

@@ -17,6 +17,7 @@ INDEPENDENT = {
     f"CAST({_AT} AS CHAR(30))": "VARCHAR(30)",
     "IF(ts IS NULL, NULL, s)": "VARCHAR(40)",
     "CRC32(s) IN (1, 2) AND s NOT LIKE 'a%'": "INT",
+    "CASE WHEN s = 'a b' AND d > '2020-01-01' THEN d END": "DATETIME",
     "DATE(d + INTERVAL 1 DAY)": "DATE",
     "YEAR(d) * 100 + MONTH(d) + HOUR(clock)": "INT",
 }
@@ -27,6 +28,8 @@ DEPENDENT = {
     f"HOUR({_AT})": "INT",
     f"d > {_AT}": "INT",
     "JSON_VALUE(doc, '$.at' RETURNING DATETIME)": "DATETIME",
+    f"d BETWEEN '2020-01-01' AND {_AT}": "INT",
+    f"CASE d WHEN {_AT} THEN 1 END": "INT",
     "MONTHNAME(d)": "VARCHAR(20)",
     "DATE_FORMAT(d, '%M')": "VARCHAR(20)",
     "WEEK(d)": "INT",

@@ -139,7 +139,21 @@ REFUSED = {
         "cascades",
     ),
     "unusual name": ((*TABLE, "RENAME TABLE t TO `t-1`"), ("DELETE FROM `t-1`",), "special characters"),
-    "no key": (LARGE_KEYLESS, ("DELETE FROM t LIMIT 900",), "no primary key"),
+    "no key": (LARGE_KEYLESS, ("UPDATE t SET v = 9 LIMIT 900",), "no primary key"),
+    "outdated statistics": (
+        (
+            "CREATE TABLE t (id INT, v CHAR(255) CHARSET latin1) STATS_AUTO_RECALC = 0",
+            *[MANY] * 3,
+            "FLUSH LOCAL TABLES",
+        ),
+        ("UPDATE t SET v = 9 LIMIT 200",),
+        "no primary key",
+    ),
+    "row that refers to itself": (
+        (*TABLE, "ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES t (id) ON DELETE SET NULL"),
+        ("DELETE FROM t WHERE id = 1",),
+        " cascades ",
+    ),
     "system table": (TABLE, ("INSERT INTO mysql.time_zone_leap_second VALUES (UNIX_TIMESTAMP(), 1)",), ""),
     "time zone": (
         (*TABLE, "ALTER TABLE t ADD at TIMESTAMP NULL, ADD day DATE AS (DATE(at)) VIRTUAL"),
@@ -182,6 +196,8 @@ def test_a_transaction_without_rows_needs_no_undo(lone):
             link.query("INSERT INTO work.t VALUES (4, 4), (1, 1)")
         for statement in ("SAVEPOINT s", "INSERT INTO work.t VALUES (5, 5)", "ROLLBACK TO s", "COMMIT"):
             link.query(statement)
+    if not lone.is_mariadb:
+        lone.run(f"SET gtid_next = '{lone.server.variable('server_uuid')}:999'", "BEGIN", "COMMIT")
     assert lone.describe() == "no rows"
     assert not lone.rewind()
     lone.assert_restored()

@@ -7,6 +7,7 @@ from services.planning.rejoin import rewind_tables
 from services.sandbox.binaries import find_mysqld
 from tests.integration.rewind.expressions import COLUMNS, CONVERTED, DEPENDENT, INDEPENDENT
 from tests.integration.rewind.lone_server import lone_server
+from tests.support.mysql.servers import mariadb_or_skip
 
 
 def change_rows(lone, *definitions):
@@ -52,3 +53,22 @@ def test_without_its_check_an_index_is_corrupted_silently(monkeypatch):
         assert not lone.rewind() and lone.read_rows() == lone.rows
         with pytest.raises(AssertionError):
             lone.assert_restored()
+
+
+def test_an_sql_mode_that_changes_values_is_refused(lone):
+    change_rows(lone, "g INT AS (n + 1)")
+    with lone.setting("sql_mode", "PAD_CHAR_TO_FULL_LENGTH"):
+        assert "sql_mode PAD_CHAR" in lone.predictions() and "sql_mode PAD_CHAR" in lone.refusal()
+    if not lone.is_mariadb:  # it logs no mode with row events
+        mode = "TIME_TRUNCATE_FRACTIONAL" if has_functional_indexes(lone) else "NO_UNSIGNED_SUBTRACTION"
+        lone.run(f"SET sql_mode = {mode}", "DELETE FROM t")
+        assert mode in lone.refusal()
+
+
+@pytest.mark.long
+def test_the_columns_that_mariadb_11_omits_are_refused_beforehand():
+    with lone_server(mariadb_or_skip("11.8")) as lone:
+        for column in ("g INT AS (id + 1)", "g TEXT UNIQUE"):
+            lone.begin(f"CREATE TABLE t (id INT, {column})")
+            lone.run("INSERT INTO t (id) VALUES (1)")
+            assert "may omit" in lone.predictions() and "may omit" in lone.refusal()

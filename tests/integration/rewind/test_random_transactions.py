@@ -30,13 +30,14 @@ class Workload:
         self.tables = {f"t{number}": random.sample(types, random.randint(1, 14)) for number in range(3)}
         self.time_zone = random.choice(("+00:00", "+02:00", "-09:30"))
         self.depends_on_session = False
+        self._is_57, self._storage = lone.server.variable("version").startswith("5."), {}
 
     def add_expressions(self, lone):
         random = self.random
         for name in self.tables:
             is_dependent = random.random() < 0.1
             text, kind = random.choice(list((DEPENDENT if is_dependent else INDEPENDENT).items()))
-            column = f"e {kind} AS ({text}) {random.choice(('VIRTUAL', 'STORED'))}"
+            column = f"e {kind} AS ({text}) {random.choice(self._storage[name])}"
             forms = [column, f"{column}, ADD KEY (e)", *([] if "''" in text else [f"KEY (({text}))"])]
             with suppress(pymysql.Error):  # each version forbids some of them
                 lone.run(f"ALTER TABLE {name} ADD {random.choice(forms)}")
@@ -51,11 +52,13 @@ class Workload:
             if is_keyless:
                 parts[0], parts[2] = "id INT", random.choice(("u INT", "u INT UNIQUE", "u INT, KEY (u)"))
             parts += (f"c{at} {kind}" for at, (kind, _) in enumerate(columns))
-            if random.random() < 0.3:
-                parts.append(f"g INT AS (u * 2) {random.choice(('VIRTUAL', 'STORED'))}")
             if random.random() < 0.5:
                 referenced = f"t{random.randint(0, number - is_keyless)} ({random.choice(('id', 'u'))})"
                 parts.append(f"FOREIGN KEY (parent) REFERENCES {referenced} {random.choice(ACTIONS)}")
+            may_crash = self._is_57 and " ON " in parts[-1]  # 5.7.20 does, in a cascade to a virtual column
+            self._storage[name] = ("STORED",) if may_crash else ("VIRTUAL", "STORED")
+            if random.random() < 0.3:
+                parts.append(f"g INT AS (u * 2) {random.choice(self._storage[name])}")
             yield f"CREATE TABLE {name} ({', '.join(parts)})"
         if random.random() < 0.4:
             event = random.choice(("INSERT", "UPDATE", "DELETE"))
@@ -114,7 +117,11 @@ def test_an_undo_restores_every_row_or_is_refused(lone, seed, record_property):
     why = lone.rewind()
     record_property("refusal", why)
     if why:
-        reasons = {"cascades": not lone.logs_cascades, "session": workload.depends_on_session, "MyISAM": True}
+        reasons = {
+            "cascades": not lone.logs_cascades,
+            "session": workload.depends_on_session,
+            "to itself": True,
+        }
         assert any(words in why for words, is_possible in reasons.items() if is_possible), why
         assert (lone.read_rows(), lone.gtids()) == before
     else:
