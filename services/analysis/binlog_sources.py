@@ -20,10 +20,11 @@ def why_log_differs(server: Instance) -> str:
         (not (server.log_bin_enabled and server.log_replica_updates_enabled), "does not log its updates"),
         (not server.is_mariadb and server.gtid_mode != "ON", "has no GTIDs"),
         (server.may_reorder_commits, "does not preserve the commit order"),
-        (server.has_replication_filters or server.binlog_filters, "filtered"),
+        (server.has_replication_filters or server.binlog_filters or server.skips_marked_events, "filtered"),
         (server.sql_delay_seconds, "delayed"),
         (server.has_several_sources or server.numbers_anonymous, "has transactions of other sources"),
         (server.has_skipped_transaction, "has skipped a transaction"),
+        (server.unverified_tables, "has unverified tables"),  # a reader takes its snapshot there too
     )
     return next((reason for applies, reason in checks if applies), "")
 

@@ -127,7 +127,9 @@ class Deletions:
     async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> Verdict:
         """Run the delete gate on the evidence and the latest polls. Raises ChangeRefusedError on refusal."""
         facts = await self._current_facts(deletion, view, evidence.facts)
-        verdict = delete_gate(replace(facts, unpolled_replicas=self.unpolled(deletion, view, evidence)))
+        verdict = delete_gate(
+            replace(facts, unpolled_replicas=self.unpolled(deletion, view, evidence.replication_user))
+        )
         refused = verdict.refused
         if deletion.has_begun:
             if why := why_not_repeat(facts, deletion.approved):
@@ -150,14 +152,14 @@ class Deletions:
             raise RebuildPausedError("; ".join(reasons))
         raise ChangeRefusedError("; ".join(reasons))
 
-    def unpolled(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> tuple[str, ...]:
+    def unpolled(self, deletion: Deletion, view: ClusterView, user: str | None) -> tuple[str, ...]:
         """Return the replicas outside the cluster whose source would lose its binary logs."""
-        if evidence.replication_user is None:
+        if user is None:
             return ()
         (target, _), settings = _target_and_master(deletion, view), self._runner.settings_of(view)
         filters = (*settings.DiscoveryIgnoreHostnameFilters, *settings.DiscoveryIgnoreReplicaHostnameFilters)
         is_ignored = partial(endpoint_matches, filters)
-        return unpolled_replicas(target, view.with_strays, evidence.replication_user, is_ignored)
+        return unpolled_replicas(target, view.with_strays, user, is_ignored)
 
     async def examine(
         self,

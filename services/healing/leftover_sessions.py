@@ -48,7 +48,7 @@ async def end_client_sessions(session: FencedSession, login: Login) -> str:
 async def drop_lingering_dump_threads(key: InstanceKey, login: Login, lease: LeaderLease) -> None:
     """Kill the dump threads, and give the replicas that still run time to reconnect. Raises MySQLError.
 
-    An idle server notices a replica's departure only when it sends heartbeats, by default after a minute.
+    An idle server notices a departure only by sending heartbeats, which may take a minute or be off.
     """
     session = await FencedSession.open(key, login, lease)
     try:

@@ -48,6 +48,10 @@ class RebuildPlanner:
         self.plan = Plan(name=REBUILD, subject=self.target, steps=())
         self._runner, self._is_former = runner, is_former
 
+    @property
+    def replication_user(self) -> str:
+        return self.account.user if self.account is not None else ""
+
     async def make_plan(self) -> None:
         self.plan = await self._plan_with_donor(self.deletion.donor)
 

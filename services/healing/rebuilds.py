@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import replace
@@ -19,6 +20,7 @@ from services.changes.steps.rebuilding import check_can_copy
 from services.healing.deletions import BY_POLICY, Deletion, Deletions
 from services.healing.donors import Donors
 from services.healing.durability_keeper import DurabilityKeeper
+from services.healing.hidden_differences import record_current_readers
 from services.healing.incomplete_copies import clear_copying_tag, update_accept_loss_tag
 from services.healing.leftover_sessions import drop_lingering_dump_threads
 from services.healing.lost_servers import find_former_cluster, find_loss
@@ -60,6 +62,7 @@ from services.registrations.own_downtimes import end_downtime
 __all__ = ["Rebuilds"]
 
 _POLL_SECONDS = 0.01
+_RETEST_SECONDS = 30.0
 _WHAT_IS_DELETED = {
     REBUILD: "a rebuild deletes all data",
     REWIND: "a rewind deletes transactions and all binary logs",
@@ -72,6 +75,7 @@ class Rebuilds:
     def __init__(self, coordinator: Coordinator, keeper: DurabilityKeeper) -> None:
         self._runner, self.donors = coordinator.runner, Donors(keeper)
         self.deletions, self._registering = Deletions(self._runner), asyncio.Lock()
+        self._tested: dict[InstanceKey, float] = {}
         coordinator.resumption.register(Driver.REBUILD, self._resume)
 
     async def is_running(self, key: InstanceKey) -> bool:
@@ -140,9 +144,11 @@ class Rebuilds:
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         unchecked = await self._check_prerequisites(planner, lease)
+        if (request.force or request.plan) and not dry_run:
+            await self._test_unpolled_replicas(planner, lease)
         can_save = False
         if isinstance(planner, RewindPlanner):
-            await self._precheck_rewind(planner, lease, is_confirmed=request.force and not dry_run)
+            await self._precheck_rewind(planner, is_confirmed=request.force and not dry_run)
         else:
             can_save = await self._precheck_delete_gate(planner, unchecked, dry_run=dry_run)
         if dry_run:
@@ -162,17 +168,23 @@ class Rebuilds:
             recovery = await _await_registration(self._runner.start(change, lease))
         return OperationResult(plan=plan, recovery=recovery, instances=planner.view.instances)
 
-    async def _precheck_rewind(
-        self, planner: RewindPlanner, lease: LeaderLease, *, is_confirmed: bool
-    ) -> None:
-        """Check every condition now, so that a refusal reaches the caller, who can then choose a copy."""
-        evidence = await planner.examine(self.deletions, dry_run=not is_confirmed)
-        is_requested = is_confirmed and not planner.deletion.is_automatic and not self._runner.observes_only
-        if is_requested and self.deletions.unpolled(planner.deletion, planner.view, evidence):
-            credentials = login(self._runner.settings_of(planner.view))
+    async def _test_unpolled_replicas(self, planner: RebuildPlanner, lease: LeaderLease) -> None:
+        """Keep the dump thread of a replica that has left from closing the delete gate."""
+        deletion, now = planner.deletion, time.monotonic()
+        self._tested = {key: at for key, at in self._tested.items() if now - at < _RETEST_SECONDS}
+        is_due = planner.target not in self._tested if deletion.is_automatic else deletion.is_rewind
+        if not is_due or self._runner.observes_only:
+            return
+        if self.deletions.unpolled(deletion, planner.view, planner.replication_user):
+            self._tested[planner.target], credentials = now, login(self._runner.settings_of(planner.view))
+            await record_current_readers(self._runner.store, credentials, planner)
             with suppress(MySQLError, LeaseEndedError):  # the gate then refuses
                 await drop_lingering_dump_threads(planner.target, credentials, lease)
             await planner.poll()
+
+    async def _precheck_rewind(self, planner: RewindPlanner, *, is_confirmed: bool) -> None:
+        """Check every condition now, so that a refusal reaches the caller, who can then choose a copy."""
+        evidence = await planner.examine(self.deletions, dry_run=not is_confirmed)
         stated = tuple((await planner.decide(self.deletions, evidence)).stated.values())
         directory = self._runner.settings_of(planner.view).saved_transactions_directory()
         saving = f"these transactions are saved first, in {directory} on {self._runner.hostname}"
@@ -354,6 +366,7 @@ class _RebuildChange(Change):
 
     async def execute(self, run: ChangeRun) -> Conclusion:
         await load_former_channels(self._runner.store, run, self._planner.cluster_id)
+        await record_current_readers(self._runner.store, run.env.login, self._planner)
         rebuild = self._rebuilds.run_for(run, self._planner)
         return _conclusion(self._runner, run, self._planner, await rebuild.run(), rebuild.remarks)
 

@@ -116,6 +116,7 @@ class Instance(Value, frozen=True, kw_only=True):
     master_settings: SettingValues | None = None  # None if they were never read
     system_utc_offsets: str = ""  # of the system time zone, in January and in July: UTC+01:00/+02:00
     may_reorder_commits: bool = False  # parallel appliers without replica_preserve_commit_order
+    skips_marked_events: bool = False  # MariaDB's replicate_events_marked_for_skip
     accepts_newer_source: bool = True  # replica_allow_higher_version_source
     replicas: tuple[InstanceKey, ...] = ()  # as listed by this server; may include undiscovered replicas
     registered_replicas: tuple[ReportedReplica, ...] = ()  # the replicas' ids, as listed by this server

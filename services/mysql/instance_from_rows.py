@@ -101,9 +101,13 @@ def apply_master_settings(instance: Instance, variables: Sequence[Row]) -> Insta
         values.get(f"replica_{name}") or values.get(f"slave_{name}")
         for name in ("parallel_workers", "preserve_commit_order")
     )
-    may_reorder = keeps_order == "OFF" and workers not in ("0", "1")
     return with_fields(
-        instance, {"master_settings": setting_values(values), "may_reorder_commits": may_reorder}
+        instance,
+        {
+            "master_settings": setting_values(values),
+            "may_reorder_commits": keeps_order == "OFF" and workers not in ("0", "1"),
+            "skips_marked_events": values.get("replicate_events_marked_for_skip", "").startswith("FILTER"),
+        },
     )
 
 

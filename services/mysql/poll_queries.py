@@ -41,11 +41,11 @@ _PLUGIN_VARIABLES = (
     f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}', "
     f"'{NEWER_SOURCE}', '{CLONE_VARIABLE}')"
 )
-_COMMIT_ORDER = (
+_APPLIER_NAMES = (
     "replica_parallel_workers", "replica_preserve_commit_order",
-    "slave_parallel_workers", "slave_preserve_commit_order",
+    "slave_parallel_workers", "slave_preserve_commit_order", "replicate_events_marked_for_skip",
 )  # fmt: skip
-_MASTER_SETTINGS = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES + _COMMIT_ORDER}"
+_MASTER_SETTINGS = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES + _APPLIER_NAMES}"
 """Unlike a SELECT, it does not fail on a version that lacks one of the variables."""
 CLOSING_SETTINGS_QUERY = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {CLOSING_NAMES}"
 READER_COUNTS = ("Slave_connections", "Slaves_connected", "Threads_connected")

@@ -44,6 +44,8 @@ async def add_exposure(store: Store, new: Exposure, at: str) -> None:
         tables=tuple(sorted({name for part in parts for name in part.tables}))[:_MAX_NAMES],
         gtids=tuple(dict.fromkeys(gtids for part in parts for gtids in part.gtids))[:_MAX_GTID_SETS],
     )
+    if merged in parts[1:]:
+        return
     details = msgspec.json.encode(merged).decode()
     await store.attributes.put(
         HostAttribute(hostname=str(key), name=EXPOSED_READERS, value=details, submitted_at=at)

@@ -14,9 +14,9 @@ from services.model.topology.binlog_readers import may_be_server
 __all__ = ["outside_readers", "unpolled_replicas"]
 
 
-def outside_readers(source: Instance, members: Iterable[Instance]) -> tuple[str, ...]:
+def outside_readers(source: Instance, members: Iterable[Instance], account: str = "") -> tuple[str, ...]:
     """Return ``user@host`` for each dump thread that no member accounts for, be it a tool or a replica."""
-    return tuple(sorted({str(thread) for thread in _spare_threads(source, list(members))}))
+    return tuple(sorted({str(thread) for thread in _spare_threads(source, list(members), [account])}))
 
 
 def unpolled_replicas(
@@ -58,7 +58,7 @@ def _strangers(source: Instance, members: Iterable[Instance]) -> list[ReportedRe
 
 
 def _spare_threads(
-    source: Instance, members: Collection[Instance], accounts: Collection[str] = ()
+    source: Instance, members: Collection[Instance], accounts: Collection[str]
 ) -> list[DumpThread]:
     """Subtract one thread for each connected member. A moved replica's lingers, and stays registered."""
     registered = {row.server_id for row in source.registered_replicas}

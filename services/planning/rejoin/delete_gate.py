@@ -259,7 +259,7 @@ def _check_no_replicas(facts: DeleteFacts) -> str:
     return (
         f"it is the source of {name_list(facts.unpolled_replicas)}, which orchestray does not poll, and "
         "which could silently skip transactions later: stop replication there, and reload that server from "
-        "the master"
+        "the master; if it is only a binary log reader, disconnect it"
     )
 
 

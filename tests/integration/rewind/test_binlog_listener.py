@@ -19,7 +19,7 @@ from tests.integration.rewind.crashes import (
     rewindable_cluster,
 )
 from tests.integration.routine.routine_jobs import restart_all
-from tests.support.changes.dba_actions import commit, execute, rows_of, run_command, take_over
+from tests.support.changes.dba_actions import commit, rows_of, run_command, take_over
 from tests.support.outside.change_reader import CREATE_ACCOUNT, change_reader, position_of
 from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.waiting import wait_until
@@ -167,11 +167,13 @@ def test_it_skips_nothing_on_a_replica_that_is_behind_or_has_lost_its_logs(serve
             cluster.until(lambda: late.rows == rows_of(cluster.master()))
 
 
-def test_it_leaves_a_replica_that_may_reorder_commits(mysqld, tmp_path):
-    with listening(mysqld, tmp_path) as (cluster, listener):
+def test_it_leaves_a_replica_that_may_reorder_or_skip_commits(server_binary, tmp_path):
+    with listening(server_binary, tmp_path) as (cluster, listener):
         current, other = listener.replicas()
-        settings = "SET GLOBAL replica_preserve_commit_order = OFF, GLOBAL replica_parallel_workers = 2"
-        execute(current, "STOP REPLICA SQL_THREAD", settings, "START REPLICA SQL_THREAD")
+        setting, why = "replica_preserve_commit_order = OFF", "commit order"
+        if cluster.is_mariadb:
+            setting, why = "replicate_events_marked_for_skip = FILTER_ON_MASTER", "filtered"
+        current.execute("STOP REPLICA", f"SET GLOBAL {setting}", "START REPLICA")
         run_command(cluster, "discover", "-i", current.key)
         cluster.until(lambda: listener.target() is other)
-        assert "commit order" in listener.proxy.log_text
+        assert why in listener.proxy.log_text

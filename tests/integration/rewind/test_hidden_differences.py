@@ -114,9 +114,37 @@ def test_a_reader_that_registers_like_a_replica_blocks_no_rewind(server_binary, 
         old.execute(*CREATE_ACCOUNT)
         new, host = crash(cluster, old), "127.0.0.9"
         registration = {"server_id": 77, "name": host, "port": free_port(), "has_uuid": True}
+        cluster.node.wait_for_log("is deposed and reachable again")
         with binlog_reader(old, Account("cdc", "cdc"), origin=host, **registration):
             cluster.reload(RejoinPolicy="auto")
             await_rejoin(cluster, old, new)
+        cluster.until(lambda: f"Reason: cdc@{host} read the binary log" in shown(cluster, new))
+
+
+def test_a_dump_thread_that_lingers_for_ever_blocks_no_automatic_rewind(server_binary):
+    with rewindable_cluster(server_binary, 1) as cluster:
+        old = cluster.start_node(**REWINDING, RejoinPolicy="none").wait_settled()
+        new, account = crash(cluster, old), cluster.topology.accounts.replication
+        registration = {"server_id": 77, "name": "127.0.0.9", "port": free_port(), "has_uuid": True}
+        with binlog_reader(old, account, origin="127.0.0.9", **registration):
+            cluster.until(
+                lambda: "server_id 77" in cluster.client("rewind", "-i", old.key, "--dry-run").stderr
+            )
+        cluster.reload(RejoinPolicy="auto")
+        await_rejoin(cluster, old, new)
+
+
+def test_a_master_that_restarts_before_its_failover_is_tagged_too(server_binary):
+    with rewindable_cluster(server_binary) as cluster:
+        old = cluster.start_node(**REWINDING).wait_settled()
+        old.execute("CREATE TABLE app.points (id INT) ENGINE MyISAM")
+        run_command(cluster, "disable-global-recoveries")
+        old.kill()
+        old.start()
+        cluster.until(lambda: all(cluster.source_of(replica) for replica in cluster.servers[1:]))
+        cluster.until(lambda: cluster.node.instances()[str(old.key)]["ReadOnly"])
+        run_command(cluster, "force-master-failover", "-i", old.key, "--accept-loss")
+        cluster.until(lambda: "unverified-tables=app.points" in tags_of(cluster, old), 10)
 
 
 def test_only_a_crash_with_non_transactional_tables_lowers_the_rank(server_binary):

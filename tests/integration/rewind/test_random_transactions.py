@@ -37,6 +37,8 @@ class Workload:
         for name in self.tables:
             is_dependent = random.random() < 0.1
             text, kind = random.choice(list((DEPENDENT if is_dependent else INDEPENDENT).items()))
+            if self._is_57:  # with IN, 5.7.20 can crash when it closes the table, also without a rewind
+                text = text.replace("IN (1, 2)", "< 3")
             column = f"e {kind} AS ({text}) {random.choice(self._storage[name])}"
             forms = [column, f"{column}, ADD KEY (e)", *([] if "''" in text else [f"KEY (({text}))"])]
             with suppress(pymysql.Error):  # each version forbids some of them

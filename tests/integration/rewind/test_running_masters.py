@@ -73,7 +73,7 @@ def test_a_master_that_freezes_or_is_cut_off_under_load_is_rewound(any_binary, c
         assert_same_rows(cluster)
         rewinds = re.findall(r"rewind of \S+ done in .*it undid", cluster.node.log_text)
         print(f"{any_binary.version}: {len(rewinds)} of {HANGS} were rewound; the others had nothing to undo")
-        assert len(rewinds) >= HANGS // 2
+        assert len(rewinds) >= HANGS // 2 and not cluster.node.api("tagged?tag=exposed-readers")
 
 
 async def test_a_killed_session_counts_until_it_has_exited(make_topology, monkeypatch):

@@ -104,6 +104,7 @@ def simulated_io(clock: Clock, steps: WalkSteps, copies: Copies) -> Iterator[Non
         (deletions, "read_catalog", copies.read_catalog),
         (deletions, "read_binlog_start_gtids", copies.read_binlog_start_gtids),
         (hidden_differences, "read_nontransactional_tables", copies.read_nontransactional_tables),
+        (rebuilds, "record_current_readers", _returning(None)),
         (hidden_differences, "was_shut_down_cleanly", _returning(False)),
         (incomplete_copies, "read_emptied_tables", copies.read_emptied_tables),
         (saved_transactions, "_dump", copies.read_transactions),

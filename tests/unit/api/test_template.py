@@ -68,6 +68,7 @@ def test_the_haproxy_template_has_the_listeners_of_the_manual() -> None:
     sections = re.findall(r"(?m)^listen .*\n(?: .*\n)+", (_HAPROXY / "routing.cfg").read_text())
     documented = map(documented_section, ("orders-writer", "orders-readers", "orders-binlog", "acting-agent"))
     assert list(map(without_hosts, sections)) == list(map(without_hosts, documented))
+    assert "\nglobal\n    hard-stop-after " in (_HAPROXY / "routing.cfg").read_text()
 
 
 def _haproxy_complaints(*files: Path) -> str:

@@ -71,6 +71,7 @@ NOT_ON_THE_WIRE = {
     "has_skipped_transaction",
     "is_half_rewound",
     "exposures",
+    "skips_marked_events",
     "may_reorder_commits",
     "unverified_tables",
     "is_retired",

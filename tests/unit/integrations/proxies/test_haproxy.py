@@ -58,6 +58,7 @@ def _response(line: str, of_master: dict, of_replica: dict) -> str:
                 ({}, UNREACHABLE_FIELDS, ""),
                 (UNREACHABLE_FIELDS, STOPPED_FIELDS, ""),
                 ({}, STOPPED_FIELDS, "down #not replicating"),
+                ({}, {"unverified_tables": "app.t"}, "down #has unverified tables"),
                 ({}, {"sql_delay_seconds": 1}, "down #delayed"),
                 ({}, {"has_replication_filters": True}, "down #filtered"),
                 ({}, {"binlog_filters": "Binlog_Do_DB=app"}, "down #filtered"),
