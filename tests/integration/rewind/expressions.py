@@ -38,3 +38,10 @@ DEPENDENT = {
 }
 CONVERTED = {_AT: "DATETIME", "d + INTERVAL 1 DAY": "TIMESTAMP"}
 """These depend on the session only through the type of their column."""
+
+
+def usable_on(lone, expressions):
+    """Omit those with which MySQL 5.7.20 crashes, or corrupts an index, in ordinary statements."""
+    is_old = lone.server.variable("version").startswith("5.")
+    faulty = ("CASE ", " IN ", " BETWEEN ") if is_old else ()
+    return [(text, kind) for text, kind in expressions.items() if not any(word in text for word in faulty)]

@@ -5,7 +5,7 @@ import pytest
 
 from services.planning.rejoin import rewind_tables
 from services.sandbox.binaries import find_mysqld
-from tests.integration.rewind.expressions import COLUMNS, CONVERTED, DEPENDENT, INDEPENDENT
+from tests.integration.rewind.expressions import COLUMNS, CONVERTED, DEPENDENT, INDEPENDENT, usable_on
 from tests.integration.rewind.lone_server import lone_server
 from tests.support.mysql.servers import mariadb_or_skip
 
@@ -22,7 +22,8 @@ def has_functional_indexes(lone):
 
 def test_arithmetic_strings_json_and_dates_pass(lone):
     columns = [
-        f"g{at} {kind} AS ({text}), KEY (g{at})" for at, (text, kind) in enumerate(INDEPENDENT.items())
+        f"g{at} {kind} AS ({text}), KEY (g{at})"
+        for at, (text, kind) in enumerate(usable_on(lone, INDEPENDENT))
     ]
     indexes = [f"KEY (({text}))" for text in INDEPENDENT if has_functional_indexes(lone) and "''" not in text]
     change_rows(lone, *columns, *indexes, "ratio DOUBLE AS (n / `größe`) STORED")
@@ -31,7 +32,7 @@ def test_arithmetic_strings_json_and_dates_pass(lone):
 
 
 def test_whatever_depends_on_the_session_is_refused(lone):
-    definitions = [f"g {kind} AS ({text})" for text, kind in (DEPENDENT | CONVERTED).items()]
+    definitions = [f"g {kind} AS ({text})" for text, kind in usable_on(lone, DEPENDENT | CONVERTED)]
     if has_functional_indexes(lone):
         definitions += (f"KEY (({text}))" for text in (*DEPENDENT, "n / 3"))
     created = 0

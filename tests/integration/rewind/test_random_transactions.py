@@ -15,7 +15,7 @@ from services.mysql.binlog_dump import dump_tail
 from services.mysql.connection import Connection
 from services.mysql.row_events import parse_transactions
 from services.mysql.row_images import UnreadableEventError
-from tests.integration.rewind.expressions import COLUMNS, DEPENDENT, INDEPENDENT
+from tests.integration.rewind.expressions import COLUMNS, DEPENDENT, INDEPENDENT, usable_on
 from tests.support.mysql.all_types import column_types, literal
 
 FIRST, LAST = map(int, os.environ.get("ORCHESTRAY_TEST_REWIND_SEEDS", "1-4").split("-"))
@@ -36,9 +36,7 @@ class Workload:
         random = self.random
         for name in self.tables:
             is_dependent = random.random() < 0.1
-            text, kind = random.choice(list((DEPENDENT if is_dependent else INDEPENDENT).items()))
-            if self._is_57:  # with IN, 5.7.20 can crash when it closes the table, also without a rewind
-                text = text.replace("IN (1, 2)", "< 3")
+            text, kind = random.choice(usable_on(lone, DEPENDENT if is_dependent else INDEPENDENT))
             column = f"e {kind} AS ({text}) {random.choice(self._storage[name])}"
             forms = [column, f"{column}, ADD KEY (e)", *([] if "''" in text else [f"KEY (({text}))"])]
             with suppress(pymysql.Error):  # each version forbids some of them
