@@ -135,6 +135,8 @@ class PolledServer:
             await self._update(self._queries_for(Topic.STARTUP_FILTERS), timeout)
         counts = self._reader_counts()
         self._readers_changed = counts != self._readers or not counts
+        if counts != self._readers:  # or a return to the earlier counts would pass for an unchanged reply
+            self._progress = {}
         self._readers = counts
         if self._readers_changed and not with_readers:
             await self._update([query for query in self._queries if query.follows_readers], timeout)

@@ -29,8 +29,11 @@ from tests.support.paths import ROOT
 ROWS = re.findall(
     r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/operate/runbook.md").read_text(), re.MULTILINE
 )
-TESTED = {"ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID", "RetiredReplica"}
-"""integrations/test_one_verdict.py and routine/test_retire.py run the commands of these."""
+TESTED = {
+    *("ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID"),  # integrations/test_one_verdict.py
+    "RetiredReplica",  # routine/test_retire.py
+    *("UnverifiedTables", "ExposedReaders"),  # rewind/test_hidden_differences.py
+}
 UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
 
 
