@@ -41,7 +41,9 @@ class Recording:
     async def reply(self, sql):
         if sql not in self.replies:
             results = await self._query(sql, timeout=20)
-            self.replies[sql] = b"".join(result.head + result.body for result in results)
+            reply = b"".join(result.head + result.body for result in results)
+            # A replay mixes replies of different moments, between which the test's own sessions come and go.
+            self.replies[sql] = altered(reply, {"Threads_connected": "4"}) if "Threads_" in sql else reply
         return self.replies[sql]
 
     async def query_texts(self, sql, *, timeout, known=()):
@@ -49,15 +51,18 @@ class Recording:
 
     def play(self, reply, changes=None):
         """Begin a round with this reply, in which the cells that `cells_of` names are changed."""
-        changes = {"Uptime": str(next(self._uptimes)), **(changes or {})}
-        payloads = []
-        for number, result in enumerate(ReplyReader().feed(reply)):
-            payloads += packets(result.head)[0]
-            for place, row in enumerate(result.rows):
-                values = (changes.get(name_of(number, place, row, column), row[column]) for column in row)
-                payloads.append(b"".join(map(encoded, values)))
-            payloads.append(packets(result.body)[0][-1])
-        self.replies[self.statement] = framed(payloads, 1)
+        self.replies[self.statement] = altered(reply, {"Uptime": str(next(self._uptimes)), **(changes or {})})
+
+
+def altered(reply, changes):
+    payloads = []
+    for number, result in enumerate(ReplyReader().feed(reply)):
+        payloads += packets(result.head)[0]
+        for place, row in enumerate(result.rows):
+            values = (changes.get(name_of(number, place, row, column), row[column]) for column in row)
+            payloads.append(b"".join(map(encoded, values)))
+        payloads.append(packets(result.body)[0][-1])
+    return framed(payloads, 1)
 
 
 def encoded(value):
