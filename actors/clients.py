@@ -128,6 +128,7 @@ class GatewayClient(ActorClient["Gateway"]):
 
     stop = _gateway(lambda gateway: gateway.stop, seconds=8.0)
     lead = _gateway(lambda gateway: gateway.lead, seconds=2.0)
+    announce_writer = _gateway(lambda gateway: gateway.announce_writer, seconds=2.0)
     heartbeat = _gateway(lambda gateway: gateway.heartbeat, seconds=0.5)
     hangs = _gateway(lambda gateway: gateway.hangs, seconds=2.0)
     read = _gateway(lambda gateway: gateway.read, seconds=10.0)

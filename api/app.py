@@ -30,6 +30,7 @@ from api.routes import (
     clusters,
     counters,
     events,
+    haproxy,
     health,
     hostnames,
     importing,
@@ -99,6 +100,7 @@ _API_MODULES = (
     refused,
     metrics,
     proxysql,
+    haproxy,
     events,
     openapi,
 )

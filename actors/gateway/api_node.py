@@ -7,7 +7,7 @@ import contextlib
 import math
 import time
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 import structlog
@@ -63,6 +63,8 @@ class ApiNode:
         self._shown, self._pushed_at = shown, boottime()
         self._name = name
         self.store = store
+        self.on_change: Callable[[], object] = lambda: None
+        """Called after a push or a change of leadership, the latter from another thread."""
         self._topology = TopologyClient()
         self._leader = LeaderClient()
         # Starting at the Unix time in milliseconds keeps event numbers above those of an earlier gateway.
@@ -88,6 +90,7 @@ class ApiNode:
             if shown is not None:
                 self._shown, self._pushed_at = shown, boottime()
                 self._record_history(push.topology)
+                self.on_change()
                 if shown.analysis is not before.analysis:
                     self.changelog.note(shown.analysis, utc_now())
         if push.measured is not None:
@@ -112,7 +115,10 @@ class ApiNode:
         self.past.note(changed, time.time(), utc_now())
 
     def lead(self, lead: Lead) -> None:
+        was_leader = self._status.is_leader
         self._status.update(lead)
+        if self._status.is_leader != was_leader:
+            self.on_change()
 
     # reads
 
@@ -216,8 +222,8 @@ class ApiNode:
     async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
         return await self._topology.read_setup(key)
 
-    async def count_clients(self, key: InstanceKey) -> int:
-        return await self._topology.count_clients(key)
+    async def count_clients(self, key: InstanceKey, with_idle: bool = False) -> int:
+        return await self._topology.count_clients(key, with_idle)
 
     async def hostname_resolves(self) -> dict[str, tuple[str, int]]:
         return await self._topology.hostname_resolves()

@@ -45,8 +45,8 @@ from services.host.process_lock import ProcessLock
 from services.host.processor_time import is_process_hung
 from services.host.timeouts import wait_for
 from services.model.request_errors import NodeError, UnavailableError
+from services.model.writer_change import WriterChange
 from services.node.haproxy_agent import HAProxyAgent
-from services.node.interface import Node
 from services.store.backend import backend_of
 from services.store.store import Store
 
@@ -77,6 +77,7 @@ class Gateway:
         self._lock = ProcessLock(spec.folder / GATEWAY_LOCK)
         self._node: ApiNode | None = None
         self._server: Any = None
+        self._agent: HAProxyAgent | None = None
         self._stopping = asyncio.Event()
         self._main_task = asyncio.ensure_future(retry_until_started(self._serve, self._failed_to_start))
 
@@ -134,13 +135,15 @@ class Gateway:
                     agent.close()
                 await node.close()
 
-    async def _start_agent(self, node: Node, settings: Settings) -> asyncio.Server | None:
+    async def _start_agent(self, node: ApiNode, settings: Settings) -> asyncio.Server | None:
         """Start the HAProxy agent if it is configured. It runs only on the head node."""
         if self._name != GATEWAY or not settings.HAProxyAgentAddress or settings.ObserveOnly:
             return None
         host, port = parse_listen_address(settings.HAProxyAgentAddress)
         agent, topology = HAProxyAgent(node), TopologyClient()
         server = await agent.start(await self._bind(host, port, "HAProxyAgentAddress"))
+        self._agent = agent
+        node.on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, agent.refresh)
         self._periodic.every(1.0, lambda: best_effort(agent.report_unrouted(topology.unrouted)))
         return server
 
@@ -204,6 +207,11 @@ class Gateway:
         Raises UnavailableError while the gateway is starting, so that the sender keeps the events.
         """
         return self._require_node().accept(push)
+
+    async def announce_writer(self, change: WriterChange, sent_at: float) -> None:
+        """Pass the Leader's notice to the HAProxy agent. Both run on the head, and so share a clock."""
+        if self._agent is not None:
+            self._agent.announce(change, sent_at)
 
     @in_lease_group
     async def lead(self, lead: Lead) -> None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import resource
 import socket
 import ssl
 from functools import lru_cache
@@ -19,6 +18,7 @@ import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from services.config import Settings
+from services.host.limits import raise_open_file_limit
 from services.host.ports import unmapped
 from services.host.tls_files import current_context, file_stamp
 from services.model.request_errors import MAX_HEAD_BYTES
@@ -28,7 +28,6 @@ __all__ = ["enable_certificate_reload", "listener_options"]
 _WAIT_SECONDS = 10.0
 _READ_SECONDS = 30
 _CONNECTIONS_MAX = 2000
-_OPEN_FILES_MAX = 65_536
 
 
 def listener_options(settings: Settings) -> dict[str, Any]:
@@ -36,7 +35,7 @@ def listener_options(settings: Settings) -> dict[str, Any]:
 
     class ListenerConnection(_Connection):
         waiting: ClassVar[dict[_Connection, asyncio.TimerHandle]] = {}
-        most = min(_CONNECTIONS_MAX, _raise_open_file_limit() // 2)  # leave some for the store and Ray
+        most = min(_CONNECTIONS_MAX, raise_open_file_limit() // 2)  # leave some for the store and Ray
         certificate_file = settings.SSLCertFile if settings.UseMutualTLS else ""
 
     options: dict[str, Any] = {"http": ListenerConnection, "ws": "none"}
@@ -66,14 +65,6 @@ def enable_certificate_reload(listening: ssl.SSLContext, settings: Settings) -> 
 
     current_context("api", files, make)
     listening.sni_callback = select_context
-
-
-def _raise_open_file_limit() -> int:
-    """Raise the soft limit on open files, which is often 1024 for a service, and return the new limit."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = max(soft, min(hard, _OPEN_FILES_MAX))
-    resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    return wanted
 
 
 @lru_cache(maxsize=1)

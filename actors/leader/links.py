@@ -21,7 +21,7 @@ class LeaderLinks:
     def __init__(self, periodic: Periodic) -> None:
         self.topology = TopologyClient()
         self.events = EventQueue(self.topology)
-        self._head_gateway = GatewayClient()
+        self.head_gateway = GatewayClient()
         self._followers: dict[str, tuple[float, GatewayClient]] = {}  # by name: time of last call, client
         self._periodic = periodic
 
@@ -39,4 +39,4 @@ class LeaderLinks:
         """Return the clients for the head's gateway and for all subscribed worker gateways."""
         oldest = boottime() - _FOLLOWER_SECONDS
         self._followers = {name: entry for name, entry in self._followers.items() if entry[0] >= oldest}
-        return [self._head_gateway, *(client for _, client in self._followers.values())]
+        return [self.head_gateway, *(client for _, client in self._followers.values())]

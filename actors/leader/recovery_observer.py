@@ -1,13 +1,15 @@
-"""Forwards events, promotions and poll requests from recoveries to Topology."""
+"""Forwards events, promotions and poll requests from recoveries to Topology and the gateway."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 
 from actors.leader.links import LeaderLinks
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
 from services.model.keys import InstanceKey
+from services.model.writer_change import WriterChange
 
 __all__ = ["RecoveryObserver"]
 
@@ -27,6 +29,7 @@ class RecoveryObserver:
     ) -> None:
         self.event = links.events.report
         self._topology = links.topology
+        self._gateway = links.head_gateway
         self._send = links.send
         self._settings = settings
         self._on_fresh_view = on_fresh_view
@@ -35,6 +38,10 @@ class RecoveryObserver:
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         self._promoted(cluster_id, successor)
         self._send(self._topology.promoted(cluster_id, failed, successor))
+
+    def announce_writer(self, change: WriterChange) -> None:
+        if self._settings().HAProxyAgentAddress:
+            self._send(self._gateway.announce_writer(change, time.monotonic()))
 
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
         self._send(self._topology.set_write_state(key, is_writable))

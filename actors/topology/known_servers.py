@@ -35,7 +35,7 @@ from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_changes import Changes, confirming_polls
 from services.monitoring.store_sync import StoreSync
-from services.mysql.active_clients import count_active_clients
+from services.mysql.active_clients import count_active_clients, list_connections
 from services.mysql.errors import MySQLError
 from services.node.hostnames import look_up, refresh_hostnames
 from services.node.setup_survey import read_setup
@@ -383,10 +383,13 @@ class KnownServers:
             raise RefusedError(f"{key}: no errant-gtid", None)
         return await locate_errant(known, errant, self._settings())
 
-    async def count_clients(self, key: InstanceKey) -> int:
+    async def count_clients(self, key: InstanceKey, with_idle: bool) -> int:
         """Count the clients that are using a server. One that cannot be read has none to wait for."""
         with contextlib.suppress(MySQLError):
-            return await count_active_clients(self._resolve_known(key), login(self._settings()))
+            key, account = self._resolve_known(key), login(self._settings())
+            if with_idle:
+                return len(await list_connections(key, account))
+            return await count_active_clients(key, account)
         return 0
 
     async def read_setup(self, key: InstanceKey) -> ServerSetup | None:

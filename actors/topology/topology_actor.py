@@ -215,8 +215,8 @@ class TopologyActor:
     async def locate_errant(self, key: InstanceKey) -> tuple[str, ...]:
         return await self._running.servers.locate_errant(key)
 
-    async def count_clients(self, key: InstanceKey) -> int:
-        return await self._running.servers.count_clients(key)
+    async def count_clients(self, key: InstanceKey, with_idle: bool) -> int:
+        return await self._running.servers.count_clients(key, with_idle)
 
     async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
         return await self._running.servers.read_setup(key)

@@ -19,6 +19,11 @@ __all__ = ["TEMPLATES", "Template", "run"]
 _PROGRAM = "orchestray template"
 _ROOT = Path(__file__).resolve().parents[2]
 """The checkout, or the installed package, which has the files at the same relative paths."""
+_CLIENT_FLAGS = {
+    "U": ("URL", "the nodes, in place of ORCHESTRATOR_API"),
+    "b": ("USER:PASSWORD", "basic authentication"),
+    "e": ("NAME:VALUE", "an authentication header"),
+}
 
 
 class Template(NamedTuple):
@@ -73,7 +78,19 @@ def run(words: Sequence[str]) -> int:
         prog=_PROGRAM, description="Print a deployment file, such as a systemd unit or the alert rules."
     )
     parser.add_argument("name", nargs="?", metavar="NAME", help="the template; omit it to list all")
-    name = parser.parse_args(words).name
+    parser.add_argument(
+        "--cluster",
+        action="append",
+        metavar="ALIAS[=PORT]",
+        help="for haproxy: fill in this cluster's servers and the nodes. Repeat it for more clusters. "
+        "PORT is the writers' port (3306, 3316 and so on)",
+    )
+    for flag, (value, what) in _CLIENT_FLAGS.items():
+        parser.add_argument(f"-{flag}", metavar=value, help=f"with --cluster: {what}")
+    arguments = parser.parse_args(words)
+    name = arguments.name
+    if arguments.cluster and name != "haproxy":
+        parser.error("--cluster applies only to the template haproxy")
     if name is not None and name not in TEMPLATES:
         similar = difflib.get_close_matches(name, TEMPLATES, n=1)
         advice = f"did you mean {similar[0]}?" if similar else f"`{_PROGRAM}` lists the names"
@@ -81,15 +98,38 @@ def run(words: Sequence[str]) -> int:
         return 2
     try:
         # Bytes keep the output independent of the locale.
-        content = _listing().encode() if name is None else (_ROOT / TEMPLATES[name].path).read_bytes()
-        sys.stdout.buffer.write(content)
+        content = _listing().encode() if name is None else _read(name)
+        sys.stdout.buffer.write(_filled(arguments) if arguments.cluster else content)
         sys.stdout.buffer.flush()
+    except ValueError as error:
+        print(f"{_PROGRAM}: {error}", file=sys.stderr)
+        return 1
     except OSError as error:
         discard_output()
         if not isinstance(error, BrokenPipeError):
             print(f"{_PROGRAM}: {error}", file=sys.stderr)
         return 1
     return 0
+
+
+def _read(name: str) -> bytes:
+    return (_ROOT / TEMPLATES[name].path).read_bytes()
+
+
+def _filled(arguments: argparse.Namespace) -> bytes:
+    from api.cli.haproxy_template import read_addresses
+    from services.integrations.proxies.haproxy_configuration import fill_template
+    from services.model.escaping import one_line
+
+    def warn(text: str) -> None:
+        sys.stderr.write(f"{_PROGRAM}: warning: {one_line(text)}\n")
+
+    values = vars(arguments)
+    words = [word for flag in _CLIENT_FLAGS if values[flag] for word in (f"-{flag}", values[flag])]
+    clusters, nodes = read_addresses(arguments.cluster, words, warn)
+    return fill_template(
+        _read("haproxy").decode(), _read("haproxy-mysql-check").decode(), clusters, nodes
+    ).encode()
 
 
 def _listing() -> str:

@@ -17,7 +17,7 @@ from api.routes.descriptions import Enveloped, Parameter, list_of
 from api.routes.routing import change_router, route
 from api.wire.codecs import COORDINATES, key_to_wire
 from api.wire.instances import INSTANCE_TYPE
-from api.wire.json_types import InstanceCoordinates, Key, TopologyRecovery
+from api.wire.json_types import InstanceCoordinates, Key, Takeover
 from api.wire.operations import Plan, plan_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.model.coordinates import BinlogCoordinates
@@ -329,7 +329,10 @@ def _takeover_reply(call: Call, request: OperationRequest, result: OperationResu
     if result.error:
         message = f"{request.name}: {result.plan.successor} replaced {request.key}, but {result.error}"
     has_failed = result.error or result.plan.successor in dict(result.failures)
-    return (call.error if has_failed else call.ok)(message, recovery_to_wire(result.recovery))
+    details = dict(recovery_to_wire(result.recovery))
+    if result.old_master_clients:
+        details["OldMasterClients"] = result.old_master_clients
+    return (call.error if has_failed else call.ok)(message, details)
 
 
 async def _run_takeover(call: Call, name: str, cluster: Cluster) -> Response:
@@ -371,7 +374,7 @@ for _name in sorted(TAKEOVERS):
     for _handler, _path in zip(_takeover_handlers(_name), (":hint", _ONE), strict=True):
         _handler.__doc__ = "Promote a replica to replace the current master."
         _paths = tuple(f"{_name}/{_path}{suffix}" for suffix in _PATH_SUFFIXES.get(_name, ("", _DESIGNATED)))
-        _type = Union[TopologyRecovery, Plan]  # noqa: UP007
+        _type = Union[Takeover, Plan]  # noqa: UP007
         _query = {
             **_DRY_RUN,
             **_KILL_PARAM,

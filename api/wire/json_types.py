@@ -140,6 +140,11 @@ class TopologyRecovery(TypedDict):
     RecoveryType: str
 
 
+class Takeover(TopologyRecovery, total=False):
+    OldMasterClients: int
+    """The client connections that the old master had after the post hooks. Absent if there were none."""
+
+
 class TopologyRecoveryStep(TypedDict):
     Id: int
     RecoveryUID: str

@@ -22,6 +22,7 @@ from services.integrations.publish.hook_commands import HookKind
 from services.integrations.publish.hook_context import HookContext
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AnalysisEntry, JournalEntry, Recovery
+from services.model.writer_change import WriterChange
 from services.store.recoveries import RecoveryOutcome
 
 __all__ = ["Change", "ChangeObserver", "ChangeRun", "Conclusion", "Registration", "Resume"]
@@ -34,6 +35,10 @@ class ChangeObserver(FreshViews, Protocol):
 
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         """Report a promotion, so that the cluster id moves to the new master."""
+        ...
+
+    def announce_writer(self, change: WriterChange) -> None:
+        """Tell the HAProxy agent, without waiting. If the notice is lost, the agent follows the polls."""
         ...
 
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:

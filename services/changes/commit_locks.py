@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Iterable
+from collections.abc import Collection
 from contextlib import suppress
 
 from services.changes.steps.blocked_replicas import is_applier, waiting_stops
@@ -56,6 +56,7 @@ class CommitLock:
     ) -> None:
         self.session, self.key = session, session.key
         self.is_held = False
+        self.killed_in_switch = 0
         self.exempt, self._login, self._lease = exempt, login, lease
         self._at_switch: Row | None = None
         self._writers: set[str] = set()
@@ -63,9 +64,9 @@ class CommitLock:
         self._attempted_at = -math.inf
         self._watching: asyncio.Task[None] | None = None
 
-    def watch(self, state: Row, killed: Iterable[Client]) -> None:
+    def watch(self, state: Row, killed: Collection[Client]) -> None:
         """Start killing writers. ``state`` is the row of STATE_QUERY after the server's last commit."""
-        self._at_switch = state
+        self._at_switch, self.killed_in_switch = state, len(killed)
         self._connected |= {client.user for client in killed}
         self._watching = asyncio.ensure_future(self._watch())
 

@@ -22,6 +22,7 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.model.writer_change import WriterChange
 from services.mysql.connection import Login
 from services.mysql.session import FencedSession, LeaderLease
 from services.planning.plan import Step
@@ -132,6 +133,9 @@ class Supervisor:
         if reason := self.stop_reason():
             raise StepFailedError(step, reason)
 
+    def made_writable(self, server: InstanceKey) -> None:
+        """React to a server that has just become writable, before the step is journalled."""
+
     async def during_switch(self) -> None:
         """Run the steps that share a stage with SWITCH, while no server is writable."""
 
@@ -177,6 +181,7 @@ class Environment:
     utc_now: Callable[[], str]
     hooks: StepHooks | None = None
     clients: Clients = WITHOUT_PROXY
+    announce_writer: Callable[[WriterChange], None] = lambda _change: None
     commit_locks: CommitLocks = field(default_factory=CommitLocks)
     cluster_id: str = ""
     supervisor: Supervisor = field(default_factory=Supervisor)

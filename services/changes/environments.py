@@ -188,6 +188,7 @@ class Environments:
                 executed=executed,
             ),
             clients=self.clients,
+            announce_writer=self.observer.announce_writer,
             commit_locks=self.commit_locks,
             cluster_id=entry.cluster_id,
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,

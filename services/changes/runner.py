@@ -41,6 +41,7 @@ from services.changes.results import ChangeResult
 from services.changes.step_errors import ExecutionError
 from services.cluster_record.lost_data import describe_data_loss, master_before_data_loss
 from services.config import EffectiveSettings, Settings, settings_for
+from services.host.tasks import TaskSet
 from services.host.times import seconds_until, utc_now
 from services.integrations.publish.hook_context import HookContext
 from services.model.keys import InstanceKey
@@ -101,6 +102,8 @@ class ChangeRunner:
         self._settings = settings
         self.hostname, self._token = node
         self.commit_locks = CommitLocks()
+        self.follow_ups = TaskSet()
+        """Work that outlasts its change. It is not journalled, and ends with the term."""
         self._environments = Environments(store, observer, clients, self.commit_locks)
         self._active: dict[str, ActiveChange] = {}
         self._changed_at: dict[str, float] = {}  # by cluster id
@@ -158,6 +161,7 @@ class ChangeRunner:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks, timeout=2.0)
+        self.follow_ups.cancel()
         await self.commit_locks.release_all()
         await self.hooks.stop()
 

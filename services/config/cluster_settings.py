@@ -29,7 +29,7 @@ BY_CLUSTER = frozenset(
         "PreGracefulTakeoverProcesses", "PostGracefulTakeoverProcesses", "PostTakeMasterProcesses",
         "HookTimeoutSeconds", "PreFailoverProcessesTimeoutSeconds", "HookAsyncTimeoutSeconds",
         "HookOutputBytes", "DurabilityPolicy", "OnLastReplicaLost", "RejoinByRewind",
-        "MoveScheduledEvents",
+        "MoveScheduledEvents", "CloseConnectionsAfterTakeover", "CloseConnectionsAgainAfterSeconds",
         "PreRebuildProcesses", "RebuildProcesses", "RebuildTimeoutSeconds",
         "FailRecoveryOnFailedPostFailoverProcesses",
         "ProxySQLAdminAddress", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLHostgroups",

@@ -162,6 +162,21 @@ class RecoveryKeys(TopologyKeys):
         unit="s",
         own=True,
     )
+    CloseConnectionsAfterTakeover: bool = key(
+        FLAG,
+        False,
+        "after a takeover's post hooks, close the client connections of the old master, so that pools look "
+        "for the new one",
+        own=True,
+    )
+    CloseConnectionsAgainAfterSeconds: int = key(
+        NATURAL,
+        0,
+        "with `CloseConnectionsAfterTakeover`, close them once more this much later, for clients that cache "
+        "the master's address; 0: never",
+        unit="s",
+        own=True,
+    )
     RejoinPolicy: str = key(
         Choice("none", "report", "auto", "rebuild"),
         "none",

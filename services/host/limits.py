@@ -1,14 +1,16 @@
-"""Reads how many CPUs and how much memory this process may use, on a host, in a container or in a unit."""
+"""The CPUs, memory and open files that this process may use, on a host, in a container or in a unit."""
 
 from __future__ import annotations
 
 import os
+import resource
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = ["memory_limit_bytes", "processor_limit"]
+__all__ = ["memory_limit_bytes", "processor_limit", "raise_open_file_limit"]
 
+_OPEN_FILES_MAX = 65_536
 _GROUPS = Path("/sys/fs/cgroup")
 _OWN_GROUPS = Path("/proc/self/cgroup")
 
@@ -29,6 +31,14 @@ def memory_limit_bytes() -> int:
             int, filter(str.isdigit, _read(folder / "memory.max", folder / "memory.limit_in_bytes"))
         )
     return min(limits)
+
+
+def raise_open_file_limit() -> int:
+    """Raise the soft limit on open files, which is often 1024 for a service, and return the new limit."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = max(soft, min(hard, _OPEN_FILES_MAX))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    return wanted
 
 
 def _groups(controller: str) -> Iterator[Path]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from services.model.commit_wait import WAITING_STATES
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row
+from services.planning.setup.proxy_account import CHECK_USER
 
-__all__ = ["count_active_clients", "has_waiting_client"]
+__all__ = ["count_active_clients", "has_waiting_client", "list_connections"]
 
 _QUERY_SECONDS = 2.0
 _IDLE_SECONDS = 3
@@ -21,6 +22,13 @@ async def count_active_clients(key: InstanceKey, login: Login) -> int:
         row["User"] != own_user and (row["Command"] != "Sleep" or int(row["Time"] or 0) < _IDLE_SECONDS)
         for row in await _read_clients(key, login)
     )
+
+
+async def list_connections(key: InstanceKey, login: Login) -> dict[int, str]:
+    """Return the user of each connection of another account by its id, including idle ones."""
+    ignored = login.account_for(key).user, CHECK_USER
+    rows = (row for row in await _read_clients(key, login) if row["Command"] != "Killed")
+    return {int(row["Id"]): str(row["User"]) for row in rows if row["User"] not in ignored}
 
 
 async def has_waiting_client(key: InstanceKey, login: Login) -> bool:

@@ -212,15 +212,21 @@ class FencedSession:
 
     @classmethod
     async def open_independent(
-        cls, key: InstanceKey, login: Login, lease: LeaderLease, *, timeout: float = 1.0
+        cls,
+        key: InstanceKey,
+        login: Login,
+        lease: LeaderLease,
+        *,
+        timeout: float = 1.0,
+        purpose: str = "independent",
     ) -> FencedSession:
         """Open a session that later changes do not kill. Its guard checks the lease and a lock of its own.
 
-        Raises the same errors as ``open``, and StatementError if the server already has such a session.
+        Raises the same errors as ``open``, and StatementError if the server already has one for this purpose.
         """
         _require_lease(lease, key)
         _check_may_change(login, key)
-        name = f"{_lock_name(lease)}:independent"
+        name = f"{_lock_name(lease)}:{purpose}"
         server = await _connect_with_lock(key, login, name, _INDEPENDENT_FENCES, timeout)
         session = cls(server, lease, login)
         session._lock, session._ping_task = name, asyncio.ensure_future(session._keep_alive())

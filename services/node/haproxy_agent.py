@@ -1,26 +1,117 @@
-"""Serves HAProxy agent checks, replying to each one-line request from this node's topology snapshot."""
+"""Serves HAProxy agent checks, replying to each one-line request from this node's topology snapshot.
+
+HAProxy keeps a server's state while its check is open. So a request may ask that its reply be held until the
+answer changes, which tells HAProxy of a change at once, with fewer checks.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import cast
 
-from services.host.timeouts import wait_for
+from services.host.limits import raise_open_file_limit
 from services.host.times import utc_now
-from services.integrations.proxies.haproxy import AgentRequestError, agent_check_response
+from services.integrations.proxies.announced_writers import OVERLAP_SECONDS, AnnouncedWriters
+from services.integrations.proxies.haproxy import HOLD, AgentRequestError, agent_check_response
 from services.integrations.proxies.writer_checks import WriterChecks
 from services.model.keys import InstanceKey
+from services.model.writer_change import WriterChange
 from services.node.interface import Node
 
 __all__ = ["HAProxyAgent"]
 
 _REQUEST_BYTES = 512
 _REQUEST_SECONDS = 1.0
-_CONNECTIONS_MAX = 1000
+_CONNECTIONS_MAX = 48_000
+"""Enough for 8,000 servers in three listeners of two proxies."""
+_OTHER_FILES = 3000
+"""The open files that are left for the HTTP API, the store and Ray."""
+_BACKLOG = 4096
 _WARNINGS_MAX = 100
+_HOLD_SECONDS = 0.5
+"""Half of the template's ``timeout check``."""
+_FOLLOWER_HOLD_SECONDS = 0.1
+"""A check that has reached the wrong node must soon be free to try the leader."""
+_HOLD_SHARE = 0.1
+"""A reply is held for at most this share of its answer's age. The agent cannot tell proxies apart, and one
+that was between two checks, or at another node, has not heard the new answer yet."""
+_FORGET_SECONDS = 10.0
+_STATUS_SECONDS = 0.005
+"""How long the node's status is reused. Building it costs more than an answer."""
+
+
+@dataclass(slots=True)
+class _Question:
+    """The connections that wait with the same request."""
+
+    answer: str
+    changed_at: float
+    asked_at: float
+    waiting: set[_Check] = field(default_factory=set)
+
+
+class _Check(asyncio.Protocol):
+    """One connection. A protocol needs less CPU time than a stream with a task."""
+
+    def __init__(self, agent: HAProxyAgent) -> None:
+        self._agent, self._received = agent, b""
+        self._question: _Question | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._timer = asyncio.get_running_loop().call_later(_REQUEST_SECONDS, self._reject_unfinished)
+        if not self._agent.admit():
+            transport.close()
+
+    def data_received(self, data: bytes) -> None:
+        if self._question is not None:
+            return
+        self._received, newline, _ = (self._received + data).partition(b"\n")
+        if len(self._received) > _REQUEST_BYTES:
+            self._transport.close()
+        elif newline:
+            self._ask()
+
+    def eof_received(self) -> bool:
+        if self._question is None and self._received:
+            self._ask()
+        return self._question is not None  # a client may close its side and still await the reply
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._stop_waiting()
+        self._agent.connections -= 1
+
+    def hold(self, question: _Question, seconds: float) -> None:
+        self._timer.cancel()
+        self._question = question
+        question.waiting.add(self)
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._end_hold, question)
+
+    def reply(self, answer: str) -> None:
+        self._stop_waiting()
+        if not self._transport.is_closing():
+            self._transport.write(f"{answer}\n".encode())
+            self._transport.close()
+
+    def _ask(self) -> None:
+        text = "".join(filter(str.isprintable, self._received.decode(errors="replace")))
+        self._agent.serve(self, text.strip())
+
+    def _end_hold(self, question: _Question) -> None:
+        self.reply(question.answer if self._agent.may_answer() else "")
+
+    def _stop_waiting(self) -> None:
+        self._timer.cancel()
+        if self._question is not None:
+            self._question.waiting.discard(self)
+
+    def _reject_unfinished(self) -> None:
+        self._agent.warn_once("a request did not end with a newline: end agent-send with \\n")
+        self.reply("")
 
 
 class HAProxyAgent:
@@ -28,56 +119,104 @@ class HAProxyAgent:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._connections = 0
+        self.connections = 0
+        files = raise_open_file_limit()
+        self._max_connections = min(_CONNECTIONS_MAX, max(files - _OTHER_FILES, files // 4))
         self._warnings: set[str] = set()
         self._checks = WriterChecks()
         self._has_unrouted = False
+        self._announced = AnnouncedWriters()
+        self._questions: dict[str, _Question] = {}
+        self._status = -1.0, False
 
     async def start(self, listening: socket.socket) -> asyncio.Server:
-        return await asyncio.start_server(self._serve, sock=listening, limit=_REQUEST_BYTES, backlog=512)
+        loop = asyncio.get_running_loop()
+        return await loop.create_server(lambda: _Check(self), sock=listening, backlog=_BACKLOG)
 
     async def report_unrouted(self, report: Callable[[frozenset[InstanceKey]], Awaitable[None]]) -> None:
         """Report the servers that the writer checks do not name, and once that there are none any more."""
         if not self._node.status().is_leader:
             self._checks.clear()
+            self._announced.clear()
         unrouted = self._checks.unrouted(self._node.topology, time.monotonic())
         if unrouted or self._has_unrouted:
             await report(unrouted)
         self._has_unrouted = bool(unrouted)
 
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._connections += 1
-        try:
-            with contextlib.suppress(OSError, ValueError):  # the client disconnected, or its line is too long
-                if self._connections <= _CONNECTIONS_MAX:
-                    writer.write(f"{await self._reply_to_request(reader)}\n".encode())
-        finally:
-            self._connections -= 1
-            writer.close()
+    def announce(self, change: WriterChange, sent_at: float) -> None:
+        """Follow a change of writer that the Leader has sent at this monotonic time."""
+        # The head start of the old master's reply counts from its arrival here.
+        self._announced.note(change, time.monotonic() if change.may_overlap else sent_at)
+        self.refresh()
+        if change.may_overlap:
+            asyncio.get_running_loop().call_later(OVERLAP_SECONDS, self.refresh)
 
-    async def _reply_to_request(self, reader: asyncio.StreamReader) -> str:
-        try:
-            line = await wait_for(reader.readline(), _REQUEST_SECONDS)
-        except asyncio.TimeoutError:
-            self._warn_once("a request did not end with a newline: end agent-send with \\n")
-            return ""
-        status, settings = self._node.status(), self._node.settings
-        # Only the leader knows about every promotion.
-        if not line or not status.is_leader or not status.healthy:
+    def refresh(self) -> None:
+        """Send the held replies whose answer has changed. Call it whenever the node's state changes."""
+        now, self._status = time.monotonic(), (-1.0, False)
+        writers = self._announced.current(self._node.topology, now)
+        for request, question in tuple(self._questions.items()):
+            if question.waiting:
+                _update(question, self._answer(request, writers), now)
+            elif now - question.asked_at > _FORGET_SECONDS:
+                del self._questions[request]
+
+    def admit(self) -> bool:
+        self.connections += 1
+        if self.connections > self._max_connections:
+            self.warn_once(
+                f"more than {self._max_connections} checks are open, so some get no reply: raise the node's "
+                "limit on open files, or remove `hold` from the readers' agent-send"
+            )
+        return self.connections <= self._max_connections
+
+    def serve(self, check: _Check, request: str) -> None:
+        if not request.startswith(HOLD):
+            check.reply(self._answer(request, {}))
+            return
+        now = time.monotonic()
+        answer = self._answer(request, self._announced.current(self._node.topology, now))
+        question = self._questions.get(request) or _Question(answer, now, now)
+        if len(self._questions) < _CONNECTIONS_MAX:
+            self._questions[request] = question
+        _update(question, answer, now)
+        question.asked_at = now
+        if not answer:  # it changes nothing, so no proxy needs it soon
+            check.hold(question, _HOLD_SECONDS if self.may_answer() else _FOLLOWER_HOLD_SECONDS)
+        else:
+            check.hold(question, min(_HOLD_SECONDS, (now - question.changed_at) * _HOLD_SHARE))
+
+    def may_answer(self) -> bool:
+        """Return whether this node is a healthy leader. Only the leader knows about every promotion."""
+        if (now := time.monotonic()) - self._status[0] > _STATUS_SECONDS:
+            status = self._node.status()
+            self._status = now, status.is_leader and status.healthy
+        return self._status[1]
+
+    def _answer(self, request: str, writers: Mapping[str, InstanceKey]) -> str:
+        if not self.may_answer():
             return ""
         try:
             return agent_check_response(
-                "".join(filter(str.isprintable, line.decode(errors="replace"))),
+                request,
                 self._node.topology,
                 self._node.readers,
-                default_port=settings.DefaultInstancePort,
+                default_port=self._node.settings.DefaultInstancePort,
+                writers=writers,
                 on_writer_check=lambda cluster_id, key: self._checks.note(cluster_id, key, time.monotonic()),
             )
         except AgentRequestError as error:
-            self._warn_once(str(error))
+            self.warn_once(str(error))
             return ""
 
-    def _warn_once(self, text: str) -> None:
+    def warn_once(self, text: str) -> None:
         if text not in self._warnings and len(self._warnings) < _WARNINGS_MAX:
             self._warnings.add(text)
             self._node.events.append("masters", f"HAProxy's agent check: {text}", at=utc_now())
+
+
+def _update(question: _Question, answer: str, now: float) -> None:
+    if answer != question.answer:
+        question.answer, question.changed_at = answer, now
+        for check in tuple(question.waiting):
+            check.reply(answer)

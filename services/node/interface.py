@@ -99,7 +99,7 @@ class Node(Protocol):
         """Read the server's variables and how it was started, or return None if it cannot be read."""
         ...
 
-    async def count_clients(self, key: InstanceKey) -> int:
+    async def count_clients(self, key: InstanceKey, with_idle: bool = False) -> int:
         """Return the number of client connections that are using the server."""
         ...
 

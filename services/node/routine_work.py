@@ -15,6 +15,7 @@ from services.host.times import add_seconds, utc_now
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.plurals import pluralize
 from services.model.records.recoveries import NOT_MASTER_RECOVERY
 from services.model.request_errors import NodeError, UnknownInstanceError
 from services.model.tags import RETIRED
@@ -86,6 +87,7 @@ async def retire(node: Node, request: OperationRequest, *, dry_run: bool) -> Ope
             await node.register(downtime)
         if planned.plan.steps:
             await await_readers(node, key)
+        clients = await node.count_clients(key, with_idle=True) if planned.plan.steps else 0
         result = await node.operate(request, dry_run=False)
     except NodeError:
         if is_draining:
@@ -95,6 +97,10 @@ async def retire(node: Node, request: OperationRequest, *, dry_run: bool) -> Ope
     await node.register(PutTag(key=key, name=RETIRED, by=by))
     await node.forget(key)
     await node.register(EndDowntime(key=key, by=by))  # any downtime would hide its return
+    if clients:
+        warning = f"it still has {pluralize(clients, 'client connection')}, and its data is no longer updated"
+        plan = replace(result.plan, warning="; ".join(filter(None, (result.plan.warning, warning))))
+        return replace(result, plan=plan)
     return result
 
 

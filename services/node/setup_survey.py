@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from services.config import Settings
+from services.integrations.proxies.login_check import why_check_fails
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Connection, Row
@@ -23,6 +25,7 @@ from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
 from services.planning.setup.configuration import CREDENTIALS_QUERY, CREDENTIALS_TABLE, missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
+from services.planning.setup.proxy_account import check_account_steps, uses_sha2_check
 from services.policies.polling import login
 
 __all__ = ["SetupPlan", "read_setup", "read_setup_plan"]
@@ -91,11 +94,23 @@ async def read_setup_plan(
         return replace(plan, steps=[*steps, again] if steps else [])
     return replace(
         plan,
-        steps=[*steps, *plan_setup(own, replicas, goal)],
+        steps=[*steps, *plan_setup(own, replicas, goal), *await _proxy_steps(own, servers, settings)],
         policy_problem=why_policy_would_block(own, replicas, goal),
         adds_continue="OnLastReplicaLost" in keys,
         notes=[*plan.notes, *_mode_notes(master, goal, adds_policy="DurabilityPolicy" in keys)],
     )
+
+
+async def _proxy_steps(
+    master: ServerSetup, servers: Sequence[Instance], settings: Settings
+) -> list[SetupStep]:
+    if not settings.HAProxyAgentAddress or master.variables.get("require_secure_transport") == "ON":
+        return []
+    uses_sha2 = uses_sha2_check(server.version for server in servers)
+    with suppress(OSError):
+        if await asyncio.to_thread(why_check_fails, master.instance.key, uses_sha2=uses_sha2):
+            return check_account_steps(master, uses_sha2=uses_sha2)
+    return []
 
 
 def _mode_notes(master: Instance, goal: SetupGoal, *, adds_policy: bool) -> Iterator[str]:

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from typing import Protocol
 
-from services.changes.change import ChangeRun
+from services.changes.change import ChangeRun, Conclusion
 from services.changes.cluster_view import ClusterView
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
@@ -19,10 +18,12 @@ from services.changes.saved_transactions import SaveError, TransactionSaver, rep
 from services.host.timeouts import wait_for
 from services.model.gtid import GtidSet
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import JournalEntry
 from services.mysql.session import LeaderLease
 from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
+from services.operations.old_connections import OldConnections, handle_old_connections
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
-from services.planning.operations.kinds import Driver
+from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
 from services.planning.plan import PLAN_CHANGED, Plan
@@ -53,7 +54,7 @@ class OperationService:
     def __init__(self, coordinator: Coordinator) -> None:
         self._coordinator, self._runner = coordinator, coordinator.runner
         self._handlers: dict[str, RequestHandler] = {}
-        coordinator.resumption.register(Driver.OPERATION, partial(resume_operation, self._runner.store))
+        coordinator.resumption.register(Driver.OPERATION, self._resume)
 
     def register(self, names: Iterable[str], handler: RequestHandler) -> None:
         """Leave the requests with these names to a higher layer, as `services.healing` needs for rebuilds."""
@@ -100,19 +101,43 @@ class OperationService:
                 active = await self._start_when_unlocked(change, lease)
                 try:
                     recovery = await active.result()
+                    clients = await self._old_connections(active, recovery.successor_key)
                 finally:
                     error = await self._finish_routing(active.run) if active.run is not None else ""
                 if error:
                     recovery = replace(
                         recovery, is_successful=False, all_errors=(*recovery.all_errors, error)
                     )
-                plan = replace(change.plan, warning="; ".join(filter(None, (change.plan.warning, unsaved))))
+                warnings = change.plan.warning, unsaved, clients.warning
+                plan = replace(change.plan, warning="; ".join(filter(None, warnings)))
                 shown = {request.key, *change.plan.servers}
                 instances = tuple(server for server in change.view.instances if server.key in shown)
                 return OperationResult(
-                    plan=plan, recovery=recovery, failures=change.failures, instances=instances, error=error
+                    plan=plan,
+                    recovery=recovery,
+                    failures=change.failures,
+                    instances=instances,
+                    error=error,
+                    old_master_clients=clients.found,
                 )
         return OperationResult(plan=change.plan, failures=change.failures)
+
+    async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
+        conclusion = await resume_operation(self._runner.store, run, entries)
+        active = self._runner.active(run.recovery.analysis_entry.cluster_id)
+        if active is not None and run.settings.CloseConnectionsAfterTakeover:
+            self._runner.follow_ups.start(self._old_connections(active, conclusion.outcome.successor_key))
+        return conclusion
+
+    async def _old_connections(self, active: ActiveChange, successor: InstanceKey) -> OldConnections:
+        """After a takeover's post hooks, which redirect the clients, handle those that have stayed."""
+        run = active.run
+        if run is None or not kind_of(run.recovery.type).is_takeover or not successor.is_server_address:
+            return OldConnections()
+        if not active.task.done():
+            await asyncio.wait({active.task})
+        await self._runner.hooks.wait_for(run.recovery.uid)
+        return await handle_old_connections(self._runner, run)
 
     async def _finish_routing(self, run: ChangeRun) -> str:
         """Wait for the post hooks, then unlock the old master. Report and return any writes that it took.

@@ -128,14 +128,15 @@ class ClusterApi:
     def plan_takeover(self, master: Server) -> Any:
         return self.change(f"{_TAKEOVER}/{master.path}?dry-run=true")["Details"]
 
-    def take_over(self, master: Server, successor: Server | None) -> tuple[str, str]:
-        """Replace the master, and return its successor and any warning."""
+    def take_over(self, master: Server, successor: Server | None) -> tuple[str, str, int]:
+        """Replace the master. Return its successor, any warning, and how many clients did not follow."""
         path, api = f"{_TAKEOVER}/{master.path}{f'/{successor.path}' if successor else ''}", self._api()
         reply = Follower(self._options, say).take_over(
             lambda: api.get(path, changes=True), _TAKEOVER, master.name
         )
         warning = str(_accepted(reply)["Message"]).partition("warning: ")[2]
-        return key_text(reply["Details"]["SuccessorKey"]), warning
+        details = reply["Details"]
+        return key_text(details["SuccessorKey"]), warning, details.get("OldMasterClients", 0)
 
     def _api(self, *, changes: bool = True) -> Api:
         options = self._options

@@ -38,6 +38,7 @@ class RollingRestart:
         self.name = self._first.alias
         self.since = api.since or add_seconds(self._first.now, 1)
         self._has_master_failed = False
+        self._old_master_clients = 0
 
     def prepare(self) -> None:
         """Refuse a job that could not be completed, or else print its plan."""
@@ -138,11 +139,14 @@ class RollingRestart:
         count = 0
         with suppress(ClientError):  # the next check waits for a node
             count = self._api.await_readers(server)
-        clients, fix = pluralize(count, "client connection"), self._first.writable_start
-        if count and fix and server.name == self._first.master.name:
-            raise ClientError(f"{server.name} would start writable, and is still used by {clients}: {fix}")
+        # Clients whose connections were idle or were closed would reconnect to the restarted server.
+        known, fix = max(count, self._old_master_clients), self._first.writable_start
+        if known and fix and server.name == self._first.master.name:
+            clients = pluralize(known, "client connection")
+            use = f"is still used by {clients}" if count else f"had {clients} after the takeover"
+            raise ClientError(f"{server.name} would start writable, and {use}: {fix}")
         if count:
-            say(f"  warning: it is still used by {clients}")
+            say(f"  warning: it is still used by {pluralize(count, 'client connection')}")
 
     def _why_not_held(self, state: State, name: str) -> str:
         server = state.server(name)
@@ -172,7 +176,9 @@ class RollingRestart:
     def _take_over(self, successor: str | None) -> None:
         state = self._watch.until(self._first_obstacle, seconds=_SETTLE_SECONDS)
         old = state.master
-        new, warning = self._api.take_over(old, state.server(successor) if successor else None)
+        new, warning, self._old_master_clients = self._api.take_over(
+            old, state.server(successor) if successor else None
+        )
         say(f"{new} has replaced the master {old.name}")
         if warning:
             say(f"  warning: {warning}")

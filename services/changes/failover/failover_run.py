@@ -36,10 +36,12 @@ from services.changes.step_errors import (
     StillReadOnlyError,
 )
 from services.changes.steps.source_names import alias_map
-from services.model.instance import Instance, ThreadState
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import JournalEntry, JournalPhase
+from services.model.topology.merging import has_lossless_settings
+from services.model.writer_change import WriterChange
 from services.planning.eligibility import PromotionPolicy, restrict_to_co_master
 from services.planning.failover.failover_plan import (
     plan_deferred_stops,
@@ -207,6 +209,12 @@ class DeadMasterRecovery(Supervisor):
         self._executor.announce(plan_entry(self._env, plan))
         self._touched += plan.steps
         return await self._executor.run(plan.steps)
+
+    def made_writable(self, server: InstanceKey) -> None:
+        old = self._frozen.failed
+        is_harmless = old.last_check_outcome is CheckOutcome.REFUSED or has_lossless_settings(old)
+        may_overlap = self._policy.forced or not is_harmless
+        self._env.announce_writer(WriterChange(self._cluster_id, server, may_overlap))
 
     async def reconsider(self, step: Step, waited: float) -> None:
         """Stop waiting for a slow replica once another one can be promoted without it."""

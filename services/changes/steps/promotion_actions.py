@@ -242,6 +242,7 @@ async def make_writable(step: Step, env: Environment) -> None:
     for key in env.state.ahead.with_opening:
         env.state.ahead.channels[key] = asyncio.ensure_future(_prefetch_channel(key, env))
     await session.set_writable(step=str(step.number), timeout=env.timing.statement)
+    env.supervisor.made_writable(step.instance)
 
 
 async def _responsive_session(step: Step, env: Environment) -> FencedSession:

@@ -6,7 +6,8 @@
 2. Wait for the new master to reach that position. Move the semi-sync replicas that both masters need.
 3. Make the new master writable, with the old master's semi-sync settings.
 
-A proxy holds its clients from before step 1 until after step 3.
+ProxySQL holds its clients from before step 1 until after step 3. HAProxy closes their connections only after
+step 1, so that running commits finish, and a switch that cannot begin disturbs no client.
 
 If anything fails before the statement of step 3 is sent, the old master is made writable again. If that
 statement gets no reply, the new master may be writable, so no other server is made writable and the takeover
@@ -36,7 +37,9 @@ from services.changes.steps.takeover_checks import (
     wait_for_position,
 )
 from services.host import round_trips
+from services.model.keys import NO_KEY
 from services.model.records.notes import Note, NoteCode
+from services.model.writer_change import WriterChange
 from services.mysql.column_values import flag
 from services.mysql.connection import Row
 from services.mysql.errors import LostError, MySQLError, StatementError
@@ -167,6 +170,7 @@ async def _hand_over(
     try:
         statements = old.dialect.set_read_only, position_query(step, old)
         executed = parse_position(await _block_writes(step, env, (old, second), *statements))
+        env.announce_writer(WriterChange(env.cluster_id, NO_KEY))
         await clock
         catching_up = asyncio.ensure_future(_wait_executed(step, env, new, executed))
         try:
@@ -187,6 +191,7 @@ async def _hand_over(
     except (MySQLError, LeaseEndedError) as error:
         await _restore_old_master(step, env, error)
         raise
+    env.announce_writer(WriterChange(env.cluster_id, step.instance))
     seconds = round(time.monotonic() - began, 3)
     await env.journal.note(Note.of(NoteCode.PAUSE, f"writes paused for {seconds:.3f} s", seconds=seconds))
 
@@ -293,4 +298,5 @@ async def _restore_old_master(step: Step, env: Environment, error: Exception) ->
                 continue
             text = f"{step.source} could not be made writable again ({second}) after: {error}"
             raise RecoveryInterruptedError(text) from None
+        env.announce_writer(WriterChange(env.cluster_id, step.source))
         return

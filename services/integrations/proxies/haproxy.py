@@ -1,4 +1,4 @@
-"""Computes the one-line response to an HAProxy agent check of the form ``ROLE host:port CLUSTER``.
+"""Computes the one-line response to an HAProxy agent check of the form ``[hold] ROLE host:port CLUSTER``.
 
 An empty response leaves the server's state unchanged. It is sent whenever this node is unsure of the state,
 because an isolated node must not take a working master away from its clients.
@@ -6,7 +6,7 @@ because an isolated node must not take a working master away from its clients.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from itertools import chain
 
 from services.analysis.binlog_sources import why_log_differs
@@ -16,8 +16,10 @@ from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["AgentRequestError", "agent_check_response"]
+__all__ = ["HOLD", "AgentRequestError", "agent_check_response"]
 
+HOLD = "hold "
+"""A request with this prefix lets the agent delay its reply until the answer changes."""
 _USAGE = 'use agent-send "ROLE HOST:PORT ALIAS\\n", with the role writer, reader or binlog'
 
 
@@ -31,10 +33,14 @@ def agent_check_response(
     readers: ReadVerdicts,
     *,
     default_port: int,
+    writers: Mapping[str, InstanceKey] | None = None,
     on_writer_check: Callable[[str, InstanceKey], None] = lambda _cluster_id, _server: None,
 ) -> str:
-    """Return the response to an agent check. Raise AgentRequestError if the request is invalid."""
-    role, name, alias, *_ = *request.strip().split(maxsplit=2), "", "", ""
+    """Return the response to an agent check. Raise AgentRequestError if the request is invalid.
+
+    ``writers`` has the writers that the topology may not show yet, by cluster id. NO_KEY stands for none.
+    """
+    role, name, alias, *_ = *request.strip().removeprefix(HOLD).split(maxsplit=2), "", "", ""
     if role not in ("writer", "reader", "binlog") or not alias:
         raise AgentRequestError(f"malformed request: {_USAGE}")
     try:
@@ -53,11 +59,13 @@ def agent_check_response(
     if named is None:
         raise AgentRequestError(f"no cluster has the alias or id {alias}: see `orchestray -c clusters-alias`")
     server = topology.instances[key]
-    if role == "reader":
-        return _reader_response(server, named, readers)
-    if role == "binlog":
-        return _binlog_response(server, named, readers)
+    announced = writers.get(named.id) if writers else None
+    if role != "writer":
+        respond = _reader_response if role == "reader" else _binlog_response
+        return "down #the master" if key == announced else respond(server, named, readers)
     on_writer_check(named.id, key)
+    if announced is not None:
+        return "ready up" if key == announced else "down #not the master"
     # A detached replica is also a master, but it must not receive this cluster's clients.
     if why := _why_not_writer(server, cluster) if named is cluster else "not in the cluster":
         return f"down #{why}"

@@ -23,3 +23,5 @@ class OperationResult:
     """The state of the changed servers after the operation."""
     error: str = ""
     """Why a takeover has failed although its successor is the master: the old master took writes."""
+    old_master_clients: int = 0
+    """How many client connections the old master had after a takeover's hooks, before any were closed."""

@@ -68,6 +68,8 @@ def missing_keys(master: Instance, replicas: Sequence[Instance], goal: SetupGoal
         keys["RecoveryPeriodBlockSeconds"] = 60
     if master.is_mariadb or len(replicas) == 1:  # the survivor of a pair has no replica to copy from
         keys["ReplicationCredentialsQuery"] = CREDENTIALS_QUERY
+    if keys.keys() - goal.given_keys:  # alone, it is no reason for a plan: a takeover names it when needed
+        keys["CloseConnectionsAfterTakeover"] = True
     return {name: value for name, value in keys.items() if name not in goal.given_keys}
 
 

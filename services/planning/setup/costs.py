@@ -29,7 +29,9 @@ LOWER_WAIT_COUNT = "a commit is on fewer replicas, because a successor would hav
 BOOTS_READ_ONLY = "after a restart, the master takes no writes until orchestray or you make it writable"
 EVENTS = "after a restart, scheduled events run only with MoveScheduledEvents, or once you start them"
 CREDENTIALS = "any account with SELECT on that table can read the replication password"
+CHECK_ACCOUNT = "any host can log in with it, though without privileges, unless you replace % by the proxies"
 OF_KEY = {
+    "CloseConnectionsAfterTakeover": "a takeover also ends the reports and backups on the old master",
     "RejoinByRewind": "orchestray's account can write to any table, and a rewind deletes the binary logs",
     "DurabilityPolicy": "orchestray overrides your semi-sync settings, and lets every suitable replica "
     "acknowledge",

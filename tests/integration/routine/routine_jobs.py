@@ -118,7 +118,7 @@ class Application:
         replaced = {"port 3308": f"port {self.agent_port}", " orders\\n": " shop\\n"}
         if len(servers) == 4:
             role = "writer" if "writer" in listener else "reader"
-            line = f'server db4 {last.key} agent-send "{role} {last.key} shop\\n"'
+            line = f'server db4 {last.key} agent-send "hold {role} {last.key} shop\\n"'
             replaced["server db3 "] = f"{line}\n    server db3 "
         names = zip(("db1:3306", "db2:3306", "db3:3306"), (*first, last), strict=False)
         proxy = HAProxy(self._folder, listener, bind, replaced | {old: str(new.key) for old, new in names})

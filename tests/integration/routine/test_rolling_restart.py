@@ -17,6 +17,7 @@ from tests.integration.routine.routine_jobs import (
 )
 from tests.support.changes.dba_actions import execute, run_command
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.mysql.servers import connect
 
 pytestmark = pytest.mark.long
 
@@ -128,6 +129,21 @@ def test_a_master_that_starts_writable_is_not_restarted_while_clients_use_it(ser
         restart_all(cluster, "--since", re.findall(r"--since (\S+)", done.stdout)[0])
         assert old.pid != started
         cluster.assert_no_data_loss()
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_an_idle_client_stops_that_restart_even_if_it_was_disconnected(mariadbd, closes):
+    with self_healing_cluster(mariadbd) as cluster:
+        old = cluster.servers[0]
+        del old.options[old.flavour.read_only]
+        old.restart()
+        for replica in cluster.servers[1:]:
+            execute(replica, "STOP REPLICA", "START REPLICA")
+        cluster.start_node(**SETTINGS, CloseConnectionsAfterTakeover=closes).wait_settled()
+        cluster.supervise()
+        with connect(old, cluster.topology.accounts.application):
+            done = rolling_restart(cluster)
+        assert "would start writable, and had 1 client connection after the takeover" in done.stderr
 
 
 def test_events_that_would_write_to_the_old_master_are_refused(mariadbd):

@@ -25,7 +25,7 @@ from services.healing import deletions, hidden_differences, incomplete_copies, r
 from services.host import times
 from services.mysql.connection import Connection
 from services.mysql.session import FencedSession
-from services.operations import operation_change
+from services.operations import old_connections, operation_change
 from services.recovery.silent_master import silent_masters
 from services.recovery.stale_dump_threads import StaleDumpThreads
 from tests.simulation.walks.copies import Copies
@@ -97,6 +97,7 @@ def simulated_io(clock: Clock, steps: WalkSteps, copies: Copies) -> Iterator[Non
         (deposed, "fence", Session.fence),
         (deposed, "read_only_warnings", _returning(())),
         (environment, "read_account", _returning(None)),
+        (old_connections, "list_connections", _returning({})),
         (operation_change, "preflight", _returning(Forecast())),
         (operation_run, "channel_of", Session.read_channel),
         (rebuilds, "check_can_copy", copies.check_rebuild),

@@ -167,6 +167,8 @@ class Monitor:
         self.inventory.master_replaced(failed, successor, self._now())
         self.handover.forget_clusters(str(failed), str(successor))
 
+    def announce_writer(self, change: object) -> None: ...
+
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
         self.inventory.set_write_state(key, self._now(), is_writable=is_writable)
         self._spawn(self.store_sync.save_cluster_records())

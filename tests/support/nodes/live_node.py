@@ -172,6 +172,8 @@ class LiveNode:
         self._store_sync.clusters.promoted(cluster_id, failed, successor)
         self.inventory.master_replaced(failed, successor, time.monotonic())
 
+    def announce_writer(self, change: object) -> None: ...
+
     def set_write_state(self, key: InstanceKey, is_writable: bool) -> None:
         self.inventory.set_write_state(key, time.monotonic(), is_writable=is_writable)
 

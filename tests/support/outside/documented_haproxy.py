@@ -1,8 +1,9 @@
-"""HAProxy with the configuration from the documentation, adapted to the test's addresses."""
+"""HAProxy with the configuration from the documentation or the template, adapted to the test's addresses."""
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
@@ -13,13 +14,22 @@ from services.host.ports import free_port, is_free
 from services.sandbox.processes import spawn
 from tests.support.waiting import wait_until
 
-__all__ = ["HAProxy", "documented_section"]
+__all__ = ["HAProxy", "HAProxyProcess"]
 
 _DOCUMENTATION = Path(__file__).parents[3] / "docs"
 _START_SECONDS = 10
 
 
-def documented_section(listener: str) -> str:
+def _template_section(listener: str) -> str:
+    """Return a listener of the template so that it runs alone, with host names as addresses, or ""."""
+    text = (_DOCUMENTATION.parent / "deploy" / "haproxy" / "routing.cfg").read_text()
+    names = f"{listener}|writer-pause" if listener == "orders-writer" else listener
+    text = "".join(re.findall(rf"(?m)^\w+ (?:{names})\n(?: .*\n)+", text))
+    text = re.sub(r"192\.0\.2\.2(\d)", r"orc-\1.example.com", text).replace("192.0.2.1", "db")
+    return re.sub(" +use_backend .*\n", "", text).replace(":3305", f":{free_port()}")
+
+
+def _documented_section(listener: str) -> str:
     """Return the section ``listen <listener>`` from the documentation."""
     wanted, found = f"    listen {listener}", []
     lines = (line for page in sorted(_DOCUMENTATION.rglob("*.md")) for line in page.read_text().splitlines())
@@ -32,23 +42,18 @@ def documented_section(listener: str) -> str:
     return "\n".join(found) + "\n"
 
 
-class HAProxy:
-    """A running HAProxy. ``replaced`` must map every address in the documented section to a test address."""
+class HAProxyProcess:
+    """A running HAProxy, whose configuration ``text`` listens on ``port``."""
 
-    def __init__(self, folder: Path, listener: str, bind: str, replaced: Mapping[str, str]) -> None:
+    def __init__(self, folder: Path, name: str, text: str, port: int) -> None:
         program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
         if program is None:
             if os.environ.get("CI") == "true":
                 raise AssertionError("there is no haproxy: scripts/install-test-packages")
             pytest.skip("there is no haproxy on PATH (Debian: haproxy)")
-        self.port = free_port()
-        text = documented_section(listener)
-        for old, new in {bind: f"bind 127.0.0.1:{self.port}", **replaced}.items():
-            assert old in text, (old, text)
-            text = text.replace(old, new)
-        assert "example.com" not in text, text
-        self._log = folder / f"{listener}.log"
-        file = folder / f"{listener}.cfg"
+        self.port = port
+        self._log = folder / f"{name}.log"
+        file = folder / f"{name}.cfg"
         file.write_text(text)
         self._process = spawn(
             [program, "-f", str(file), "-db"], log=self._log, directory=folder, die_with_parent=True
@@ -74,3 +79,15 @@ class HAProxy:
         if self._is_running:
             self._process.kill()
         self._process.wait(10)
+
+
+class HAProxy(HAProxyProcess):
+    """One listener. ``replaced`` must map each of its addresses to a test address."""
+
+    def __init__(self, folder: Path, listener: str, bind: str, replaced: Mapping[str, str]) -> None:
+        port, text = free_port(), _template_section(listener) or _documented_section(listener)
+        for old, new in {bind: f"bind 127.0.0.1:{port}", **replaced}.items():
+            assert old in text, (old, text)
+            text = text.replace(old, new)
+        assert "example.com" not in text, text
+        super().__init__(folder, listener, text, port)

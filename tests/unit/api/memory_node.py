@@ -188,7 +188,7 @@ class MemoryNode:
     async def read_setup(self, key: InstanceKey) -> None:
         return None
 
-    async def count_clients(self, key: InstanceKey) -> int:
+    async def count_clients(self, key: InstanceKey, with_idle: bool = False) -> int:
         return 0
 
     async def refresh(self, key: InstanceKey) -> None:

@@ -12,8 +12,9 @@ import pytest
 
 from api.cli.main import main
 from api.cli.template import TEMPLATES
+from services.integrations.proxies.haproxy_configuration import AgentNode, ProxiedCluster, fill_template
+from services.model.keys import InstanceKey
 from tests.support.nodes.node import ORCHESTRAY
-from tests.support.outside.documented_haproxy import documented_section
 from tests.support.paths import ROOT
 
 _HAPROXY = ROOT / "deploy" / "haproxy"
@@ -59,18 +60,6 @@ def test_the_manual_and_the_headers_name_only_existing_templates() -> None:
     assert set(re.findall(r"orchestray template ([a-z][a-z-]*)", text)) == set(TEMPLATES)
 
 
-def test_the_haproxy_template_has_the_listeners_of_the_manual() -> None:
-    """The template has IP addresses, because HAProxy rejects a host name that does not resolve."""
-
-    def without_hosts(section: str) -> str:
-        return re.sub(r"(?m)^( +server \S+ )[^ :]+", r"\1", section)
-
-    sections = re.findall(r"(?m)^listen .*\n(?: .*\n)+", (_HAPROXY / "routing.cfg").read_text())
-    documented = map(documented_section, ("orders-writer", "orders-readers", "orders-binlog", "acting-agent"))
-    assert list(map(without_hosts, sections)) == list(map(without_hosts, documented))
-    assert "\nglobal\n    hard-stop-after " in (_HAPROXY / "routing.cfg").read_text()
-
-
 def _haproxy_complaints(*files: Path) -> str:
     """Return the output of HAProxy's configuration check if it has an error or a warning."""
     program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
@@ -97,3 +86,28 @@ def test_only_a_listener_that_asks_for_the_mysql_check_inherits_it(tmp_path: Pat
     assert _haproxy_complaints(_HAPROXY / "mysql-check.cfg", listeners) == ""
     listeners.write_text("listen bare\n    bind 127.0.0.1:3310\n    mode tcp\n")
     assert "missing timeouts" in _haproxy_complaints(_HAPROXY / "mysql-check.cfg", listeners)
+
+
+def _filled(*clusters: ProxiedCluster) -> str:
+    nodes = [AgentNode(InstanceKey("127.0.0.2", 3307), 3000, "::1", uses_tls=True)]
+    texts = ((_HAPROXY / name).read_text() for name in ("routing.cfg", "mysql-check.cfg"))
+    return fill_template(*texts, clusters, nodes)
+
+
+def test_haproxy_accepts_several_clusters_with_awkward_names(tmp_path: Path) -> None:
+    servers = [InstanceKey("::1", 3306), InstanceKey("127.0.0.1", 3306), InstanceKey("127.0.0.1", 3307)]
+    aliases = ("eu/shop", "eu shop", 'a"$HOME\\#é')
+    text = _filled(
+        *(ProxiedCluster(alias, servers, 3306 + 10 * at, at == 0) for at, alias in enumerate(aliases))
+    )
+    (tmp_path / "filled.cfg").write_text(text, encoding="utf-8")
+    assert _haproxy_complaints(tmp_path / "filled.cfg") == ""
+    assert "192.0.2" not in text and "$" not in text and "\nglobal\n    hard-stop-after " in text
+    assert (text.count("send caching_sha2_password"), text.count("option mysql-check")) == (2, 4)
+    assert len(set(re.findall(r"bind :\d+", text))) == 9
+
+
+@pytest.mark.parametrize("port", [3306, 3307, 3305, 65535])
+def test_colliding_ports_are_refused(port: int) -> None:
+    with pytest.raises(ValueError, match=r"users needs port .* ALIAS=PORT"):
+        _filled(ProxiedCluster("orders", [], 3306, True), ProxiedCluster("users", [], port, True))

@@ -103,8 +103,9 @@ async def test_only_the_leader_reports_a_state_and_only_for_valid_requests(tmp_p
         writer.close()
         return found
 
-    async with memory_node(tmp_path) as node, await HAProxyAgent(node).start(listening):
+    async with memory_node(tmp_path) as node, await (agent := HAProxyAgent(node)).start(listening):
         assert [await ask(line) for line in (b"x" * 600, b"\xff\n", b"no end")] == [b"", b"\n", b"\n"]
         assert await ask(b"writer orders-1 orders\r\n") == b"ready up\n"
         node.is_leader = False
+        agent.refresh()
         assert await ask(b"writer orders-1 orders\n") == b"\n"

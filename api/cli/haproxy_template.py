@@ -1,0 +1,105 @@
+"""``orchestray template haproxy --cluster``: asks the nodes for the addresses that the template needs."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote
+
+from api.cli.client.http import Api, NoSuchRouteError, choose_api, mask_credentials, parse_endpoint
+from api.cli.client.options import ClientError, Options, parse
+from api.cli.client.profile import environment_with_profile
+from services.integrations.proxies.haproxy_configuration import WRITER_PORT, AgentNode, ProxiedCluster
+from services.integrations.proxies.login_check import NEEDS_TLS, why_check_fails
+from services.model.keys import InstanceKey
+from services.planning.setup.proxy_account import CHECK_USER, create_check_user, uses_sha2_check
+
+__all__ = ["read_addresses"]
+
+_PORTS_PER_CLUSTER = 10
+_PARALLEL_LOGINS = 16
+_LOOPBACK = ("127.0.0.1", "::1", "localhost")
+_Warn = Callable[[str], None]
+
+
+def read_addresses(
+    hints: Sequence[str], client_words: Sequence[str], warn: _Warn
+) -> tuple[list[ProxiedCluster], list[AgentNode]]:
+    """Return the named clusters and all nodes. Raises ValueError."""
+    try:
+        options = parse(client_words, environment_with_profile(os.environ))
+        api = choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=False)
+        nodes = _read_nodes(api, options, warn)
+        clusters = [_read_cluster(api, hint, index) for index, hint in enumerate(hints)]
+    except (NoSuchRouteError, KeyError, TypeError):
+        raise ValueError("the node cannot fill in this template: check -U, or upgrade all nodes") from None
+    except ClientError as error:
+        raise ValueError(str(error)) from None
+    with ThreadPoolExecutor(_PARALLEL_LOGINS) as pool:
+        return list(pool.map(lambda cluster: _with_tested_login(cluster, warn), clusters)), nodes
+
+
+def _read_cluster(api: Api, hint: str, index: int) -> ProxiedCluster:
+    alias, _, port = hint.rpartition("=")
+    if not (alias and port.isdecimal()):
+        alias, port = hint, str(WRITER_PORT + index * _PORTS_PER_CLUSTER)
+    reply = _get(api, f"v2/haproxy/servers?cluster={quote(alias, safe='')}")
+    servers = [InstanceKey.parse(name, WRITER_PORT) for name in reply["Versions"]]
+    return ProxiedCluster(reply["Alias"], servers, int(port), uses_sha2_check(reply["Versions"].values()))
+
+
+def _read_nodes(api: Api, options: Options, warn: _Warn) -> list[AgentNode]:
+    """Ask each listed node for its own ports. The others are assumed to use those of ``api``."""
+    replies = [first := _get(api, "v2/haproxy/nodes")]
+    for endpoint in options.api.split():
+        other = parse_endpoint(endpoint, auth=options.auth, header=options.headers_auth)
+        if other != api and other.status_of("lb-check") == HTTPStatus.OK:
+            replies.append(_get(other, "v2/haproxy/nodes"))
+        elif other != api:
+            warn(f"{mask_credentials(endpoint)} is unreachable: check that acting-agent lists that node")
+    nodes = {name: _node(first, host, "") for name, host in first["Hosts"].items()}
+    for reply in replies:
+        nodes[reply["This"]] = _node(reply, reply["Hosts"][reply["This"]], reply["HTTPHost"])
+    if len({node.agent for node in nodes.values()}) < len(nodes):
+        raise ClientError("several nodes share a host, so their ports are unknown: list all of them in -U")
+    if len(nodes) > 1 and not first["HTTPPort"]:
+        raise ClientError("HAProxy finds the leader by HTTP over TCP: use ListenAddress, not ListenSocket")
+    if any(node.http_host in _LOOPBACK and node.agent.hostname not in _LOOPBACK for node in nodes.values()):
+        warn("ListenAddress is a loopback address, so only an HAProxy on the node's host finds the leader")
+    return sorted(nodes.values())
+
+
+def _node(reply: Any, host: str, http_host: str) -> AgentNode:
+    return AgentNode(InstanceKey(host, reply["AgentPort"]), reply["HTTPPort"], http_host, reply["UseSSL"])
+
+
+def _with_tested_login(cluster: ProxiedCluster, warn: _Warn) -> ProxiedCluster:
+    """Warn if the login is refused. If no account could help, fall back to the plain check."""
+    for key in cluster.servers:
+        try:
+            why = why_check_fails(key, uses_sha2=cluster.uses_sha2)
+        except OSError as error:
+            warn(f"the login of {CHECK_USER} on {key} could not be tested from this host: {error}")
+            continue
+        if why == NEEDS_TLS:
+            warn(f"{key}: {why}; the checks only await the greeting, and count towards max_connect_errors")
+            return cluster._replace(checks_login=False)
+        if why:
+            statement = create_check_user(uses_sha2=cluster.uses_sha2)
+            warn(
+                f"the account {CHECK_USER} cannot log in to {key} from this host ({why}); if the proxy "
+                f"cannot either, it sends all reads of {cluster.alias} to the master: first run "
+                f"`{statement}` there"
+            )
+            break
+    return cluster
+
+
+def _get(api: Api, path: str) -> Any:
+    reply = api.get(path, may_be_missing=True)
+    if isinstance(reply, dict) and reply.get("Code") == "ERROR":
+        raise ClientError(str(reply.get("Message")))
+    return reply

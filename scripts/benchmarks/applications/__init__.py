@@ -1,0 +1,1 @@
+"""The client programs of ``scripts/bench clients``, and the cluster that they use."""

@@ -1,0 +1,118 @@
+"""Fills the shipped HAProxy template with real clusters and nodes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from services.model.keys import InstanceKey
+from services.planning.setup.proxy_account import CHECK_USER
+
+__all__ = ["WRITER_PORT", "AgentNode", "ProxiedCluster", "fill_template"]
+
+WRITER_PORT = 3306
+_OFFSETS = {"writer": 0, "reader": 3, "binlog": 4}
+_OWN_PORTS = (3305, 3308)
+_MAX_PORT = 65535
+_RESOLVING = " init-addr libc,none"
+"""A name that does not resolve then disables its server, instead of keeping HAProxy from starting."""
+
+
+class ProxiedCluster(NamedTuple):
+    alias: str
+    servers: Sequence[InstanceKey]
+    port: int
+    """The writers' port. Those of the other listeners follow from it."""
+    uses_sha2: bool
+    checks_login: bool = True
+
+
+class AgentNode(NamedTuple):
+    agent: InstanceKey
+    http_port: int
+    http_host: str = ""
+    uses_tls: bool = False
+
+
+def fill_template(
+    template: str, sha2_check: str, clusters: Sequence[ProxiedCluster], nodes: Sequence[AgentNode]
+) -> str:
+    """Return the configuration, given the texts of both templates. Raises ValueError if ports collide."""
+    _check_ports(clusters)
+    _header, *before, writer, reader, binlog, agent, pause = template.rstrip("\n").split("\n\n")
+    sections = ["# Printed by `orchestray template haproxy --cluster`. Print it again when servers change."]
+    sections += before
+    for name, cluster in zip(_unique_names(cluster.alias for cluster in clusters), clusters, strict=True):
+        for role, section in zip(_OFFSETS, (writer, reader, binlog), strict=True):
+            sections.append(_listener(section.replace("orders-", f"{name}-"), role, cluster, sha2_check))
+    lines = (_node_line(number, node) for number, node in enumerate(nodes, 1))
+    sections += [_with_servers(agent.replace(" port 3000", ""), lines), pause]
+    return "\n\n".join(sections) + "\n"
+
+
+def _check_ports(clusters: Iterable[ProxiedCluster]) -> None:
+    """HAProxy would share a port between two listeners, and so send clients to either cluster."""
+    owners = dict.fromkeys(_OWN_PORTS, "HAProxy itself")
+    for cluster in clusters:
+        for port in (cluster.port + offset for offset in _OFFSETS.values()):
+            if port in owners or not 0 < port <= _MAX_PORT:
+                why = f"is used for {owners[port]}" if port in owners else "is not valid"
+                raise ValueError(f"{cluster.alias} needs port {port}, which {why}: use --cluster ALIAS=PORT")
+            owners[port] = cluster.alias
+
+
+def _listener(section: str, role: str, cluster: ProxiedCluster, sha2_check: str) -> str:
+    section = re.sub(r"bind :\d+", f"bind :{cluster.port + _OFFSETS[role]}", section)
+    if cluster.checks_login:
+        check = f"    option mysql-check user {CHECK_USER}\n"
+        if cluster.uses_sha2:
+            check = "".join(re.findall(r"(?m)^    (?:option )?tcp-check.*\n", sha2_check))
+        section = re.sub(r"    option tcp-check\n.*\n", check, section)
+    lines = (
+        f'server {name} {_address(key)} agent-send "hold {role} {_escaped(f"{key} {cluster.alias}")}\\n"'
+        for name, key in zip(_unique_names(map(_short, cluster.servers)), cluster.servers, strict=True)
+    )
+    return _with_servers(section, lines)
+
+
+def _with_servers(section: str, lines: Iterable[str]) -> str:
+    """Replace the example servers, which follow the section's ``default-server`` line."""
+    end = section.index("\n", section.index("    default-server "))
+    return section[:end] + _RESOLVING + "".join(f"\n    {line}" for line in lines)
+
+
+def _node_line(number: int, node: AgentNode) -> str:
+    words = ["server", f"orc-{number}", _address(node.agent)]
+    words.append(f"port {node.http_port}" if node.http_port else "no-check")
+    if node.http_host not in ("", node.agent.hostname):
+        words.append(f"addr {_address(InstanceKey(node.http_host, node.http_port))}")
+    if node.uses_tls:
+        words.append("check-ssl verify none")
+    return " ".join(words)
+
+
+def _short(key: InstanceKey) -> str:
+    return key.hostname if key.port == WRITER_PORT else str(key)
+
+
+def _unique_names(texts: Iterable[str]) -> list[str]:
+    """Return names of the characters that HAProxy allows."""
+    names: dict[str, None] = {}
+    for text in texts:
+        name = re.sub(r"[^\w.-]", "_", text, flags=re.ASCII)
+        while name in names:
+            name += "_"
+        names[name] = None
+    return list(names)
+
+
+def _address(key: InstanceKey) -> str:
+    if not re.fullmatch(r"[\w.:\[\]-]+", str(key), flags=re.ASCII):
+        raise ValueError(f"HAProxy cannot use the address {str(key)!r}: correct that server's report_host")
+    return str(key)
+
+
+def _escaped(text: str) -> str:
+    """Escape text for double quotes, within which HAProxy would expand variables."""
+    return re.sub(r'["\\$#\x00-\x1f]', lambda found: f"\\x{ord(found[0]):02x}", text)
