@@ -81,9 +81,15 @@ def main() -> None:
         cleanup.callback(service.stop)
         wait_for("a poll of each server", lambda: not fleet.unpolled(), 0.2, 300)
         time.sleep(5)
-        command = [str(Path(sys.executable).with_name("orchestray")), "template", "haproxy", "-U", service.url]
+        command = [
+            str(Path(sys.executable).with_name("orchestray")),
+            "template",
+            "haproxy",
+            "-U",
+            service.url,
+        ]
         command += (f"--cluster={alias}" for alias in aliases.values())
-        text = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, timeout=300).stdout
+        text = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300).stdout
         # The simulated servers would spend the machine's CPU time on the health checks.
         text = re.sub(r" check( fastinter \S+)? agent-check", " agent-check", text)
         for label, configuration in (("current", text), ("0.4.0", as_in_release(text))):

@@ -89,6 +89,8 @@ OWN_DEFAULTS = {
     "FenceOldMasterSeconds": 86400,
     "RejoinPolicy": "none",
     "RejoinByRewind": False,
+    "CloseConnectionsAfterTakeover": False,
+    "CloseConnectionsAgainAfterSeconds": 0,
     "DurabilityPolicy": "unmanaged",
     "OnLastReplicaLost": "block",
     "MoveScheduledEvents": False,

@@ -28,6 +28,7 @@ RECOMMENDED = {
     "DurabilityPolicy": "lossless",
     "RejoinPolicy": "rebuild",
     "RejoinByRewind": True,
+    "CloseConnectionsAfterTakeover": True,
     "RecoveryPeriodBlockSeconds": 60,
 }
 COMPLETE = replace(MANAGED, given_keys=frozenset(RECOMMENDED))
