@@ -91,8 +91,8 @@ def _with_tested_login(cluster: ProxiedCluster, warn: _Warn) -> ProxiedCluster:
             statement = create_check_user(uses_sha2=cluster.uses_sha2)
             warn(
                 f"the account {CHECK_USER} cannot log in to {key} from this host ({why}); if the proxy "
-                f"cannot either, it sends all reads of {cluster.alias} to the master: first run "
-                f"`{statement}` there"
+                f"cannot either, each check is a failed login: run `{statement}` on the master, or correct "
+                "the account with ALTER USER"
             )
             break
     return cluster

@@ -127,9 +127,7 @@ def _filled(arguments: argparse.Namespace) -> bytes:
     values = vars(arguments)
     words = [word for flag in _CLIENT_FLAGS if values[flag] for word in (f"-{flag}", values[flag])]
     clusters, nodes = read_addresses(arguments.cluster, words, warn)
-    return fill_template(
-        _read("haproxy").decode(), _read("haproxy-mysql-check").decode(), clusters, nodes
-    ).encode()
+    return fill_template(_read("haproxy").decode(), clusters, nodes).encode()
 
 
 def _listing() -> str:

@@ -39,6 +39,9 @@ _FOLLOWER_HOLD_SECONDS = 0.1
 _HOLD_SHARE = 0.1
 """A reply is held for at most this share of its answer's age. The agent cannot tell proxies apart, and one
 that was between two checks, or at another node, has not heard the new answer yet."""
+_DRAIN_SECONDS = 2.0
+"""Shorter than the time that a rebuild or a restart gives the proxies."""
+_SERVING = "up"
 _FORGET_SECONDS = 10.0
 _STATUS_SECONDS = 0.005
 """How long the node's status is reused. Building it costs more than an answer."""
@@ -52,6 +55,14 @@ class _Question:
     changed_at: float
     asked_at: float
     waiting: set[_Check] = field(default_factory=set)
+    was_serving_reads: bool = False
+
+    def reply(self) -> str:
+        """Give a reader that leaves the weight 0 first, so that its running queries can finish."""
+        age = time.monotonic() - self.changed_at
+        if self.was_serving_reads and self.answer and age < _DRAIN_SECONDS:
+            return "0%"
+        return "up 100%" if self.answer == _SERVING else self.answer
 
 
 class _Check(asyncio.Protocol):
@@ -102,7 +113,7 @@ class _Check(asyncio.Protocol):
         self._agent.serve(self, text.strip())
 
     def _end_hold(self, question: _Question) -> None:
-        self.reply(question.answer if self._agent.may_answer() else "")
+        self.reply(question.reply() if self._agent.may_answer() else "")
 
     def _stop_waiting(self) -> None:
         self._timer.cancel()
@@ -217,6 +228,7 @@ class HAProxyAgent:
 
 def _update(question: _Question, answer: str, now: float) -> None:
     if answer != question.answer:
+        question.was_serving_reads = question.answer == _SERVING
         question.answer, question.changed_at = answer, now
         for check in tuple(question.waiting):
-            check.reply(answer)
+            check.reply(question.reply())

@@ -34,11 +34,11 @@ class OldConnections(NamedTuple):
 
 
 async def handle_old_connections(runner: ChangeRunner, run: ChangeRun) -> OldConnections:
-    """Close the old master's connections if that is configured, or else warn of them."""
-    try:
-        found = await _lasting_connections(run)
-    except MySQLError:
-        found = {}
+    """After the post hooks, close the old master's connections if that is configured, or warn of them."""
+    # During slow hooks, HAProxy begins to send readers there. They are not stuck.
+    early = await _connections(run) if run.settings.HAProxyAgentAddress else None
+    await runner.hooks.wait_for(run.recovery.uid)
+    found = await (_connections(run) if early is None else _lasting_connections(run, early))
     count, lock = len(found), run.env.state.commit_lock
     if lock is not None and not run.settings.HAProxyAgentAddress:  # the switch has closed some already
         count = max(count, lock.killed_in_switch)
@@ -60,13 +60,19 @@ def _describe(connections: dict[int, str]) -> str:
     return f"{pluralize(len(connections), 'client connection')} of {users}"
 
 
-async def _lasting_connections(run: ChangeRun) -> dict[int, str]:
-    """Return the connections that HAProxy is not about to close."""
-    deadline = time.monotonic() + (_PROXY_SECONDS if run.settings.HAProxyAgentAddress else 0.0)
-    found = await list_connections(run.subject, run.env.login)
+async def _connections(run: ChangeRun) -> dict[int, str]:
+    try:
+        return await list_connections(run.subject, run.env.login)
+    except MySQLError:
+        return {}
+
+
+async def _lasting_connections(run: ChangeRun, found: dict[int, str]) -> dict[int, str]:
+    """Return those of the connections that HAProxy is not about to close."""
+    deadline = time.monotonic() + _PROXY_SECONDS
     while found and time.monotonic() < deadline:
         await asyncio.sleep(_POLL_SECONDS)
-        found = await list_connections(run.subject, run.env.login)
+        found = dict(found.items() & (await _connections(run)).items())
     return found
 
 

@@ -136,7 +136,6 @@ class OperationService:
             return OldConnections()
         if not active.task.done():
             await asyncio.wait({active.task})
-        await self._runner.hooks.wait_for(run.recovery.uid)
         return await handle_old_connections(self._runner, run)
 
     async def _finish_routing(self, run: ChangeRun) -> str:

@@ -14,6 +14,7 @@ from services.changes.steps.relay_logs import start_would_discard
 from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.instance import ThreadState
 from services.model.keys import InstanceKey
+from services.model.writer_change import WriterChange
 from services.mysql.errors import StatementError
 from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
@@ -38,6 +39,7 @@ async def restore_writes(step: Step, env: Environment) -> None:
             if why := await env.cluster.why_not_reopen(step.instance):
                 raise StepFailedError(step, f"it stays read-only: {why}")
             await session.set_writable(step=_label(step))
+            env.announce_writer(WriterChange(env.cluster_id, step.instance))
     elif not before.super_read_only and session.dialect.allow_privileged_writes:
         await session.act(session.dialect.allow_privileged_writes, step=_label(step))
 

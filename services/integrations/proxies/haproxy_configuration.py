@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from services.integrations.proxies.login_check import check_lines
 from services.model.keys import InstanceKey
-from services.planning.setup.proxy_account import CHECK_USER
 
 __all__ = ["WRITER_PORT", "AgentNode", "ProxiedCluster", "fill_template"]
 
@@ -35,17 +35,15 @@ class AgentNode(NamedTuple):
     uses_tls: bool = False
 
 
-def fill_template(
-    template: str, sha2_check: str, clusters: Sequence[ProxiedCluster], nodes: Sequence[AgentNode]
-) -> str:
-    """Return the configuration, given the texts of both templates. Raises ValueError if ports collide."""
+def fill_template(template: str, clusters: Sequence[ProxiedCluster], nodes: Sequence[AgentNode]) -> str:
+    """Return the configuration. Raises ValueError if ports collide."""
     _check_ports(clusters)
     _header, *before, writer, reader, binlog, agent, pause = template.rstrip("\n").split("\n\n")
     sections = ["# Printed by `orchestray template haproxy --cluster`. Print it again when servers change."]
     sections += before
     for name, cluster in zip(_unique_names(cluster.alias for cluster in clusters), clusters, strict=True):
         for role, section in zip(_OFFSETS, (writer, reader, binlog), strict=True):
-            sections.append(_listener(section.replace("orders-", f"{name}-"), role, cluster, sha2_check))
+            sections.append(_listener(section.replace("orders-", f"{name}-"), role, cluster))
     lines = (_node_line(number, node) for number, node in enumerate(nodes, 1))
     sections += [_with_servers(agent.replace(" port 3000", ""), lines), pause]
     return "\n\n".join(sections) + "\n"
@@ -62,12 +60,10 @@ def _check_ports(clusters: Iterable[ProxiedCluster]) -> None:
             owners[port] = cluster.alias
 
 
-def _listener(section: str, role: str, cluster: ProxiedCluster, sha2_check: str) -> str:
+def _listener(section: str, role: str, cluster: ProxiedCluster) -> str:
     section = re.sub(r"bind :\d+", f"bind :{cluster.port + _OFFSETS[role]}", section)
     if cluster.checks_login:
-        check = f"    option mysql-check user {CHECK_USER}\n"
-        if cluster.uses_sha2:
-            check = "".join(re.findall(r"(?m)^    (?:option )?tcp-check.*\n", sha2_check))
+        check = "".join(f"    {line}\n" for line in check_lines(uses_sha2=cluster.uses_sha2))
         section = re.sub(r"    option tcp-check\n.*\n", check, section)
     lines = (
         f'server {name} {_address(key)} agent-send "hold {role} {_escaped(f"{key} {cluster.alias}")}\\n"'

@@ -1,4 +1,4 @@
-"""Logs in as HAProxy's health check does. A driver would succeed in more cases, by TLS or another plugin."""
+"""HAProxy's login check, and a test of it. A driver would log in more often, by TLS or another plugin."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import BinaryIO
 from services.model.keys import InstanceKey
 from services.planning.setup.proxy_account import CHECK_USER
 
-__all__ = ["NEEDS_TLS", "why_check_fails"]
+__all__ = ["NEEDS_TLS", "check_lines", "why_check_fails"]
 
 NEEDS_TLS = "the server requires TLS, which the check cannot use"
 _SECURE_TRANSPORT_REQUIRED = 3159
@@ -20,15 +20,23 @@ _OK, _ERROR, _QUIT = b"\x00", b"\xff", b"\x01"
 _REPLY_BYTES = 1024
 
 
+def check_lines(*, uses_sha2: bool) -> list[str]:
+    """Return the check for HAProxy. Taking out a full replica would move all its load to the others."""
+    plugin = ", with caching_sha2_password" if uses_sha2 else ""
+    return [
+        f"# Logs in like option mysql-check user {CHECK_USER}{plugin}. An error such as 1040 shows life too.",
+        "option tcp-check",
+        f"tcp-check send-binary {(_login_packet(uses_sha2) + _packet(_QUIT, 0)).hex()}",
+        # An error in place of the greeting, or any reply after the greeting's last string.
+        "tcp-check expect rbinary ^......00FF|^......000A(..){50,}00..000002",
+    ]
+
+
 def why_check_fails(key: InstanceKey, *, uses_sha2: bool) -> str:
     """Return why the server refuses the check's login from this host, or "". Blocks, and raises OSError."""
-    flags = _PROTOCOL_41 | _PLUGIN_AUTH if uses_sha2 else _PROTOCOL_41
-    login = struct.pack("<IIB23x", flags, _MAX_PACKET, _UTF8) + CHECK_USER.encode() + b"\0\0"
-    if uses_sha2:
-        login += b"caching_sha2_password\0"
     with socket.create_connection((key.hostname, key.port), _SECONDS) as link, link.makefile("rb") as stream:
         if not (reply := _read_packet(stream)).startswith(_ERROR):
-            link.sendall(_packet(login, 1))
+            link.sendall(_login_packet(uses_sha2))
             reply = _read_packet(stream)
         if reply.startswith(_OK):
             link.sendall(_packet(_QUIT, 0))
@@ -38,6 +46,14 @@ def why_check_fails(key: InstanceKey, *, uses_sha2: bool) -> str:
     if reply.startswith(_ERROR):
         return reply[9 if reply[3:4] == b"#" else 3 :].decode(errors="replace")
     return "the account is missing, or it or the server uses another authentication plugin"
+
+
+def _login_packet(uses_sha2: bool) -> bytes:
+    flags = _PROTOCOL_41 | _PLUGIN_AUTH if uses_sha2 else _PROTOCOL_41
+    login = struct.pack("<IIB23x", flags, _MAX_PACKET, _UTF8) + CHECK_USER.encode() + b"\0\0"
+    if uses_sha2:
+        login += b"caching_sha2_password\0"
+    return _packet(login, 1)
 
 
 def _packet(payload: bytes, number: int) -> bytes:

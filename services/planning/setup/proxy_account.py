@@ -24,7 +24,7 @@ def uses_sha2_check(versions: Iterable[str]) -> bool:
 
 def create_check_user(*, uses_sha2: bool) -> str:
     plugin = " IDENTIFIED WITH caching_sha2_password BY ''" if uses_sha2 else ""
-    return f"CREATE USER IF NOT EXISTS '{CHECK_USER}'@'%'{plugin}"
+    return f"CREATE USER IF NOT EXISTS '{CHECK_USER}'@'%'{plugin} PASSWORD EXPIRE NEVER"
 
 
 def check_account_steps(master: ServerSetup, *, uses_sha2: bool) -> list[SetupStep]:

@@ -5,6 +5,7 @@ import re
 import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pymysql
 import pytest
@@ -129,6 +130,30 @@ def test_readers_leave_hung_and_stopped_replicas_and_outlast_the_node(cluster, p
     with connect(cluster, port) as reader, connect(cluster, proxy.port) as writer:
         time.sleep(11)
         assert port_of(reader) == port_of(writer) == master.port, "only waiting clients time out after 10 s"
+
+
+@pytest.mark.long
+def test_a_reader_outlasts_a_full_server_and_a_lost_account_and_is_drained(cluster, proxy):
+    port, by_port = proxy.ports[3309], {replica.port: replica for replica in cluster.servers[1:]}
+    cluster.until(lambda: {target(cluster, port) for _ in range(6)} == by_port.keys())
+    with connect(cluster, port) as link, (replica := by_port[port_of(link)]).root() as admin:
+        aborted = replica.status("Aborted_clients")
+        time.sleep(5)
+        assert replica.status("Aborted_clients") == aborted
+        with ExitStack() as crowd:
+            for _ in range(12):
+                crowd.enter_context(connect(cluster, replica.port))
+            admin.query("SET GLOBAL max_connections = 10")
+            time.sleep(7)
+            admin.query("SET GLOBAL max_connections = 100")
+        assert port_of(link) == replica.port, proxy.log_text
+        cluster.servers[0].execute("DROP USER haproxy")
+        time.sleep(5)
+        cluster.node.api(f"begin-downtime/{replica.host}/{replica.port}/dba/work")
+        link.query("DO SLEEP(1.5)")
+        cluster.until(lambda: port_of(link) is None)
+    run_command(cluster, "end-downtime", "-i", replica.key)
+    cluster.until(lambda: {target(cluster, port) for _ in range(6)} == by_port.keys())
 
 
 @pytest.mark.long

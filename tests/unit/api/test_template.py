@@ -90,8 +90,7 @@ def test_only_a_listener_that_asks_for_the_mysql_check_inherits_it(tmp_path: Pat
 
 def _filled(*clusters: ProxiedCluster) -> str:
     nodes = [AgentNode(InstanceKey("127.0.0.2", 3307), 3000, "::1", uses_tls=True)]
-    texts = ((_HAPROXY / name).read_text() for name in ("routing.cfg", "mysql-check.cfg"))
-    return fill_template(*texts, clusters, nodes)
+    return fill_template((_HAPROXY / "routing.cfg").read_text(), clusters, nodes)
 
 
 def test_haproxy_accepts_several_clusters_with_awkward_names(tmp_path: Path) -> None:
@@ -103,7 +102,7 @@ def test_haproxy_accepts_several_clusters_with_awkward_names(tmp_path: Path) -> 
     (tmp_path / "filled.cfg").write_text(text, encoding="utf-8")
     assert _haproxy_complaints(tmp_path / "filled.cfg") == ""
     assert "192.0.2" not in text and "$" not in text and "\nglobal\n    hard-stop-after " in text
-    assert (text.count("send caching_sha2_password"), text.count("option mysql-check")) == (2, 4)
+    assert (text.count(b"caching_sha2_password".hex()), text.count(b"haproxy".hex())) == (2, 6)
     assert len(set(re.findall(r"bind :\d+", text))) == 9
 
 
