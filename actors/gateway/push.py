@@ -10,6 +10,7 @@ from services.analysis import ReplicationAnalysis
 from services.analysis.readers import ReadVerdicts
 from services.analysis.report import sort_findings
 from services.config import LoadedConfiguration
+from services.model.advice import Advice
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 from services.monitoring.measuring.samples import Samples
@@ -35,7 +36,7 @@ class Push:
     topology: Topology | TopologyDifference
     findings: _Findings
     """A cluster has an empty entry if all its problems have been resolved."""
-    not_acted_upon: Mapping[InstanceKey, str]
+    not_acted_upon: Mapping[InstanceKey, Advice]
     """The Leader's reasons for not recovering each server. This field is never incremental."""
     configuration: LoadedConfiguration | None
     """The configuration, or None if it is unchanged since the base push."""
@@ -63,7 +64,7 @@ class GatewayState:
     number: int
     topology: Topology
     findings: _Findings
-    not_acted_upon: Mapping[InstanceKey, str]
+    not_acted_upon: Mapping[InstanceKey, Advice]
     analysis: tuple[ReplicationAnalysis, ...]
     configuration: LoadedConfiguration
     recoveries_enabled: bool
@@ -108,7 +109,7 @@ def _merge_findings(known: _Findings, pushed: _Findings) -> _Findings:
 
 
 def _with_block_reasons(
-    findings: Iterable[tuple[ReplicationAnalysis, ...]], not_acted_upon: Mapping[InstanceKey, str]
+    findings: Iterable[tuple[ReplicationAnalysis, ...]], not_acted_upon: Mapping[InstanceKey, Advice]
 ) -> Iterable[ReplicationAnalysis]:
     """Yield the findings, annotated with the Leader's reasons for not starting a recovery."""
     for finding in (finding for group in findings for finding in group):

@@ -10,6 +10,7 @@ from actors.gateway.push import Push
 from services.analysis.live_analysis import LiveAnalysis
 from services.analysis.readers import ReadVerdicts
 from services.config import LoadedConfiguration
+from services.model.advice import Advice
 from services.model.keys import InstanceKey
 from services.model.topology.change_log import ChangeLog
 from services.model.topology.tree import Topology
@@ -27,7 +28,7 @@ class State:
     changed_instances: ChangeLog[InstanceKey]
     restated_instances: ChangeLog[InstanceKey]
     findings: LiveAnalysis
-    not_acted_upon: Mapping[InstanceKey, str]
+    not_acted_upon: Mapping[InstanceKey, Advice]
     configuration: LoadedConfiguration
     recoveries_enabled: bool
     store_error: str

@@ -16,6 +16,7 @@ from typing import Any
 from api.wire.rehearsals import cluster_outlook_to_wire
 from services.analysis import AnalysisCode
 from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for
+from services.model.advice import commands_of
 from services.model.cluster import Cluster
 from services.model.escaping import one_line
 from services.model.instance import Instance
@@ -32,6 +33,7 @@ from services.node.rewind_survey import rewind_notes
 from services.node.setup_survey import SetupPlan, read_setup_plan
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 from services.node.survey import survey
+from services.node.verdicts import survey_verdict
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.planning.setup.model import Action, SetupStep
 from services.policies.polling import login
@@ -90,7 +92,9 @@ def _build_report(files: list[str] | None, servers: Sequence[str], *, is_manual:
     except (ConfigurationError, ValueError) as error:
         errors = str(error).splitlines()
     else:
-        inventory = asyncio.run(survey(replace(settings, ObserveOnly=True), seeds))
+        # Some rules apply only to the clusters that are recovered.
+        surveying = replace(settings, ObserveOnly=True, RecoverMasterClusterFilters=("*",))
+        inventory = asyncio.run(survey(surveying, seeds))
         warnings += access_warnings(inventory, settings, time.monotonic())
         warnings += _unverified_names(inventory, settings)
         clusters = list(_cluster_reports(inventory, loaded, is_manual=is_manual))
@@ -121,12 +125,14 @@ def _cluster_reports(
     inventory: Inventory, loaded: LoadedConfiguration, *, is_manual: bool
 ) -> Iterator[dict[str, Any]]:
     now, settings = time.monotonic(), loaded.settings
-    topology, findings = inventory.topology(now), inventory.findings(now)
+    topology = inventory.topology(now)
+    inventory.findings(now)
     for cluster in sorted(topology.clusters, key=lambda cluster: cluster.alias):
         outlook = build_outlook(
             simulate_master_failure(cluster, topology, settings), settings, RecoveryBlockers(acting="check")
         )
-        gaps, master = readiness_issues(outlook, topology, findings.of(cluster.name)), outlook.supposed.master
+        verdict = survey_verdict(inventory, outlook)
+        gaps, master = readiness_issues(outlook, topology, verdict), outlook.supposed.master
         summary: dict[str, Any] = {**cluster_outlook_to_wire(outlook)}
         if master is None or not master.seen_at:
             summary["Summary"] = "unknown, because the master cannot be read"
@@ -135,7 +141,7 @@ def _cluster_reports(
         elif master.is_group_member:
             summary["Summary"] = "the replication group elects its own primary"
         plan = SetupPlan()
-        codes = {code for finding in findings.of(cluster.name) for code, _ in finding.advice}
+        codes = {finding.code for finding in verdict.findings}
         if AnalysisCode.EXTERNAL_SOURCE in codes:  # the real master may look like a replica
             plan = SetupPlan(limit="a problem with an external source remains")
         elif master is not None:
@@ -267,6 +273,13 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
         yield ""
     count = report["CountProblems"]
     yield f"{pluralize(count, 'problem')}." if count else "No problems."
+    if any(
+        commands_of(fix)
+        for cluster in report["Clusters"]
+        for row in cluster["Problems"]
+        for fix in row["Fixes"]
+    ):
+        yield "Commands with -c need a running node."
     if report["Clusters"]:
         yield "Registered downtimes and promotion rules are not included: a running node's outlook has them."
 

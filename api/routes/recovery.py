@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -18,12 +18,15 @@ from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import Filters, Key
 from services.analysis import ReplicationAnalysis
+from services.analysis.families import Family, families_of
 from services.changes.journal.reply_warning import read_warning
 from services.host.times import add_seconds, utc_now
+from services.model.advice import commands_of
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.model.request_errors import RefusedError, UnknownInstanceError
 from services.model.topology.tree import Cluster
+from services.node.verdicts import remedy_checker
 from services.registrations.durations import parse_duration_seconds
 from services.registrations.recovery_switches import SwitchRecoveriesOff, SwitchRecoveriesOn
 from services.store.errors import StoreError
@@ -53,7 +56,7 @@ async def replication_analysis(call: ToCall) -> Response:
     return call.cached_ok(
         "replication-analysis",
         "Analysis",
-        lambda: [_serialize_analysis(call, entry) for entry in call.node.analysis],
+        lambda: _serialize_analysis(call, call.node.analysis),
     )
 
 
@@ -74,12 +77,22 @@ async def replication_analysis_of_instance(call: ToCall, host: str, port: str) -
     return _analysis_reply(call, f" for {key}", lambda entry: entry.analyzed_instance_key == key)
 
 
-def _serialize_analysis(call: Call, entry: ReplicationAnalysis) -> dict[str, Any]:
+def _serialize_analysis(call: Call, entries: Sequence[ReplicationAnalysis]) -> list[dict[str, Any]]:
+    known = families_of(call.topology) if entries else ()
+    families = {key: family for family in known for tree in family.trees for key in tree.instance_keys}
+    return [_serialize_entry(call, entry, families.get(entry.analyzed_instance_key)) for entry in entries]
+
+
+def _serialize_entry(call: Call, entry: ReplicationAnalysis, family: Family | None) -> dict[str, Any]:
+    # A failed server's commands are not checked: in a mass failure, that would plan hundreds of failovers.
+    if family is not None and entry.last_check_valid and any(map(commands_of, entry.reasons)):
+        check = remedy_checker(family, call.topology, call.settings).check
+        entry = replace(entry, reasons=tuple(map(check, entry.reasons)), description=check(entry.description))
     return analysis_to_wire(entry, time.time(), call.topology.instances.get(entry.analyzed_instance_key))
 
 
 def _analysis_reply(call: Call, suffix: str, matches: Callable[[ReplicationAnalysis], bool]) -> Response:
-    entries = [_serialize_analysis(call, entry) for entry in call.node.analysis if matches(entry)]
+    entries = _serialize_analysis(call, list(filter(matches, call.node.analysis)))
     return call.ok(f"Analysis{suffix}", entries)
 
 

@@ -52,6 +52,7 @@ interface ClusterState {
   Findings: FindingState[];
   Running: RunningChange[];
   LagSeconds: number | null;
+  IsLagging: boolean;
   LagTrend: (number | null)[];
   Protection: Protection;
   Successor: Successor;
@@ -81,6 +82,7 @@ interface ServerState {
   Receiver: "running" | "stopped" | "connecting" | "none" | "unknown";
   Applier: "running" | "stopped" | "connecting" | "none" | "unknown";
   LagSeconds: number | null;
+  IsLagging: boolean;
   LagTrend: (number | null)[];
   DelaySeconds: number;
   QueuedTransactions: number | null;

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, IntEnum, auto
 
 from services.analysis.codes import AnalysisCode
+from services.model.advice import Command, Prose
+from services.model.keys import NO_KEY, InstanceKey
 
 __all__ = ["CATALOG", "Consequence", "Row", "Severity", "severity_of"]
 
@@ -46,8 +48,15 @@ class Consequence(Enum):
 class Row:
     consequence: Consequence
     meaning: str
-    remedy: str
-    """The general remedy, in which ``{server}`` is the subject. Most findings have a more specific one."""
+    remedy: str | Command
+    """The general remedy. Most findings have a more specific one."""
+
+    def remedy_for(self, server: InstanceKey) -> Prose:
+        """Return the remedy, with this server in each command that names none."""
+        return Prose(*(
+            replace(part, server=server) if isinstance(part, Command) and part.server == NO_KEY else part
+            for part in Prose(self.remedy).parts
+        ))  # fmt: skip
 
 
 _Code = AnalysisCode
@@ -55,17 +64,18 @@ _NO_MASTER, _STOPPED, _AT_RISK, _SERVER, _FAILOVER, _ADVICE = Consequence
 
 _REPLACED = "Start it, unless a failover has replaced it."
 _START_ALL = "Check this node's network, and start the servers."
-_IF_DOWN = (
-    "Check the network, the login and the server's load. If it is really down: "
-    "`orchestray -c force-master-failover -i {server}`"
+_IF_DOWN = Prose(
+    "Check the network, the login and the server's load. If it is really down: ",
+    Command("force-master-failover"),
 )
 _CHECK_ACCESS = "Check the network, the login and the server's load."
-_UNUSABLE = "Free disk space, release the lock, or kill connections. Or `orchestray -c recover -i {server}`"
-_ACKNOWLEDGE = "Start a replica. Or commit unprotected: `orchestray -c disable-semi-sync-master -i {server}`"
+_UNUSABLE = Prose("Free disk space, release the lock, or kill connections. Or ", Command("recover"))
+_ACKNOWLEDGE = Prose("Start a replica. Or commit unprotected: ", Command("disable-semi-sync-master"))
 _FIX_REPLICAS = "Follow the finding of each replica."
 _MOVE_REPLICAS = "Start it, or move its replicas with `recover` if that does not happen automatically."
+_DB1, _DB2 = InstanceKey("db1", 3306), InstanceKey("db2", 3306)
 _ROW_FORMAT = "Set `binlog_format = ROW` everywhere."
-_REBUILD = "`orchestray -c rebuild -i {server} --confirm`"
+_REBUILD = Command("rebuild", options="--confirm")
 
 _ROWS = (
     (_Code.DEAD_MASTER, _NO_MASTER, "The master is unreachable, and no replica is replicating.", _REPLACED),
@@ -104,7 +114,7 @@ _ROWS = (
     ),
     (
         _Code.NO_WRITEABLE_MASTER, _STOPPED, "No server of the cluster is writable.",
-        "`orchestray -c set-writeable -i {server}`, unless the finding objects.",
+        Prose(Command("set-writeable"), ", unless the finding objects."),
     ),
     (
         _Code.CLOSED_MASTER, _STOPPED,
@@ -121,14 +131,14 @@ _ROWS = (
     ),
     (
         _Code.SECOND_WRITER, _AT_RISK, "A second server accepts writes beside the master.",
-        "Choose one, here db2: `orchestray -c set-read-only -i db2:3306`. Compare their data, then "
-        "`orchestray -c rebuild -i db2:3306 -d db1:3306 --confirm`",
+        Prose("Choose one, here db2: ", Command("set-read-only", _DB2), ". Compare their data, then ",
+              Command("rebuild", _DB2, "--confirm", _DB1)),
     ),
     (
         _Code.MASTER_LOST_DATA, _AT_RISK, "The master came back with less data than it had.",
-        "To keep its data: `orchestray -c set-writeable -i {server}`, and for each replica "
-        "`orchestray -c rebuild -i db2:3306 --confirm`. To keep theirs: "
-        "`orchestray -c force-master-failover -i {server} --accept-loss`",
+        Prose("To keep its data: ", Command("set-writeable"), ", and for each replica ",
+              Command("rebuild", _DB2, "--confirm"), ". To keep theirs: ",
+              Command("force-master-failover", options="--accept-loss")),
     ),
     (
         _Code.UNPROTECTED_MASTER, _AT_RISK,
@@ -160,8 +170,8 @@ _ROWS = (
     ),
     (
         _Code.REPLICA_FAILED, _SERVER, "A replication thread has an error, or waits for disk space.",
-        f"If its data differs: {_REBUILD}. Otherwise correct the cause, and run "
-        "`orchestray -c start-replica -i {server}`",
+        Prose("If its data differs: ", _REBUILD, ". Otherwise correct the cause, and run ",
+              Command("start-replica")),
     ),
     (
         _Code.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER, _SERVER,
@@ -174,7 +184,7 @@ _ROWS = (
     ),
     (
         _Code.REPLICA_STOPPED, _SERVER, "A replication thread was stopped.",
-        "`orchestray -c start-replica -i {server}`",
+        Command("start-replica"),
     ),
     (
         _Code.APPLIER_BLOCKED, _SERVER, "Source-side semi-sync blocks a replica's SQL thread.",
@@ -199,23 +209,23 @@ _ROWS = (
     ),
     (
         _Code.WRITABLE_REPLICA, _SERVER, "A replica accepts writes.",
-        "`orchestray -c set-read-only -i {server}`, and correct its option file.",
+        Prose(Command("set-read-only"), ", and correct its option file."),
     ),
     (_Code.ERRANT_GTID, _SERVER, "A replica has transactions that its master lacks.", _REBUILD),
     (_Code.REPLICA_DIFFERS, _SERVER, "A server has skipped a transaction, so its data may differ.", _REBUILD),
     (
         _Code.UNVERIFIED_TABLES, _SERVER,
         "An old master crashed with non-transactional tables, whose rows may differ from the master's.",
-        "Compare and correct them, then `orchestray -c untag -i {server} -t unverified-tables`",
+        Prose("Compare and correct them, then ", Command("untag", options="-t unverified-tables")),
     ),
     (
         _Code.EXPOSED_READERS, _SERVER,
         "Readers of an old master's binary log may have received transactions that the cluster lacks.",
-        "Give each a new snapshot, then `orchestray -c untag -i {server} -t exposed-readers`",
+        Prose("Give each a new snapshot, then ", Command("untag", options="-t exposed-readers")),
     ),
     (
         _Code.RETIRED_REPLICA, _SERVER, "A retired server replicates again, and may acknowledge commits.",
-        "`orchestray -c retire -i {server}`",
+        Command("retire"),
     ),
     (
         _Code.REPLICA_LAGGING, _SERVER,

@@ -90,7 +90,7 @@ class AnalysisCode(str, Enum):
     CLOSED_MASTER = "MasterRejectsClientsStructureWarning"
     DEPOSED_MASTER = "DeposedMasterStructureWarning"
 
-    # Only `services.analysis.verdict` reports these. Alert rules page for any code without the suffix.
+    # Only `services.analysis.verdict` reports these.
     REPLICA_DOWN = "ReplicaUnreachableStructureWarning"
     REPLICA_FAILED = "ReplicaFailedStructureWarning"
     REPLICA_STOPPED = "ReplicaStoppedStructureWarning"

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from services.analysis.codes import Evidence, RecoveryKind
 from services.analysis.facts import Facts, receiver_in_network_error
 from services.analysis.problems import Problem
+from services.model.advice import Advice, Command
 from services.model.instance import Instance, ThreadState
 from services.model.plurals import name_list, pluralize
 
@@ -29,8 +30,8 @@ __all__ = ["Verdict", "evaluate_evidence", "format_obstacle"]
 @dataclass(frozen=True, slots=True)
 class Verdict:
     actionable: bool
-    reasons: tuple[str, ...]
-    obstacles: tuple[str, ...]
+    observations: tuple[str, ...]
+    obstacles: tuple[Advice, ...]
 
 
 def format_obstacle(obstacle: str) -> str:
@@ -40,18 +41,17 @@ def format_obstacle(obstacle: str) -> str:
 
 def evaluate_evidence(problem: Problem, facts: Facts, is_fragment: bool) -> Verdict:
     """Decide whether the problem is actionable, and list the obstacles that prevent a recovery."""
-    missing = tuple(_missing_evidence(problem, facts))
+    missing = tuple(map(Advice, _missing_evidence(problem, facts)))
     if is_fragment:
-        missing += ("this fragment was detached from the cluster by a failover",)
+        missing += (Advice("this fragment was detached from the cluster by a failover"),)
     if facts.instance.maintenance:
         reason, key = facts.instance.maintenance, facts.instance.key
         missing += (
-            f"it is under maintenance ({reason}): end it with `orchestray -c end-maintenance -i {key}`",
+            Advice(f"it is under maintenance ({reason})", "end it with ", Command("end-maintenance", key)),
         )
     calls_for_recovery = problem.recovery is not RecoveryKind.NONE
-    obstacles = missing if calls_for_recovery else problem.obstacles
-    reasons = (*_observations(facts), *map(format_obstacle, obstacles))
-    return Verdict(calls_for_recovery and not missing, reasons, obstacles)
+    obstacles = missing if calls_for_recovery else tuple(map(Advice, problem.obstacles))
+    return Verdict(calls_for_recovery and not missing, tuple(_observations(facts)), obstacles)
 
 
 def _missing_evidence(problem: Problem, facts: Facts) -> Iterator[str]:

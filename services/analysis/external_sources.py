@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from services.analysis.facts import Facts
 from services.analysis.policy import AnalysisPolicy
+from services.model.advice import NO_ADVICE, Advice, Command, merged
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.records.cluster_record import ClusterKind
 from services.model.topology.ancestry import was_never_polled
@@ -24,7 +25,7 @@ def filter_advice(server: Instance) -> str:
     )
 
 
-def undeclared_source_warning(facts: Facts, topology: Topology) -> str:
+def undeclared_source_warning(facts: Facts, topology: Topology) -> Advice:
     """Warn about a server that looks like a master, but replicates from a source that cannot be monitored."""
     server = facts.instance
     if (
@@ -32,52 +33,64 @@ def undeclared_source_warning(facts: Facts, topology: Topology) -> str:
         or not (facts.replicas or server.replicas)
         or server.receiver_state is not ThreadState.RUNNING
     ):
-        return ""
+        return NO_ADVICE
     source = topology.instances.get(server.master_key)
     if source is not None and (
         not was_never_polled(source)
         or (server.read_only and source.last_check_outcome is CheckOutcome.UNKNOWN)
     ):
-        return ""
-    return (
-        f"{server.key} replicates from {server.master_key}, which is not monitored, so no replica would "
-        f"be promoted if it died; {filter_advice(server)}"
+        return NO_ADVICE
+    return Advice(
+        f"{server.key} replicates from {server.master_key}, which is not monitored, so no replica "
+        "would be promoted if it died",
+        filter_advice(server),
     )
 
 
-def external_channel_warning(facts: Facts, policy: AnalysisPolicy) -> str:
+def external_channel_warning(facts: Facts, policy: AnalysisPolicy) -> Advice:
     master = facts.instance
     # A secondary keeps the primary's channel stopped, to take it over. The group moves it, not orchestray.
     if not facts.is_valid or (master.is_group_member and master.read_only):
-        return ""
+        return NO_ADVICE
     if master.is_standby and not master.external_channels:
-        return (
+        return Advice(
             f"the standby master {master.key} has lost its channel to "
-            f"{source_names(master.cluster_record.external_channels)}: set it up again, or make the cluster "
-            f"writable with `orchestray -c promote-standby -i {master.key}`"
+            f"{source_names(master.cluster_record.external_channels)}",
+            "set it up again, or make the cluster writable with ",
+            Command("promote-standby", master.key),
         )
-    unmovable = "" if master.is_group_member else why_not_movable(master)
+    unmovable = NO_ADVICE if master.is_group_member else why_not_movable(master)
     lasting = why_filters_would_return(master, facts.replicas)
-    return "; ".join(filter(None, (*_channel_problems(facts, policy), unmovable, lasting)))
+    return merged((*_channel_problems(facts, policy), unmovable, lasting))
 
 
-def _channel_problems(facts: Facts, policy: AnalysisPolicy) -> Iterator[str]:
+def _channel_problems(facts: Facts, policy: AnalysisPolicy) -> Iterator[Advice]:
     master = facts.instance
     record, key = master.cluster_record, master.key
     if record.external_channels and record.kind is ClusterKind.STANDBY and not master.read_only:
         yield (
-            f"the standby master {key} has restarted writable: run `orchestray -c set-read-only -i {key}`, "
-            "and put read_only = ON in its option file"
+            Advice(
+                f"the standby master {key} has restarted writable",
+                "run ",
+                Command("set-read-only", key),
+                ", and put read_only = ON in its option file",
+            )
         )
     elif master.is_standby and record.members and record.kind is not ClusterKind.STANDBY:
         yield (
-            f"{key} is read-only, so it now counts as a standby; to accept writes and keep its external "
-            f"channel, run `orchestray -c set-writeable -i {key}`"
+            Advice(
+                f"{key} is read-only, so it now counts as a standby",
+                "to accept writes and keep its external channel, run ",
+                Command("set-writeable", key),
+            )
         )
     for channel in master.external_channels:
         if channel.error or not channel.receives or not channel.applies:
-            why = channel.error or "the channel is stopped; start it, or remove it if it is no longer needed"
-            yield f"{master.key} does not replicate from its external source {channel.source}: {why}"
+            why = channel.error or "the channel is stopped"
+            fix = "" if channel.error else "start it, or remove it if it is no longer needed"
+            yield Advice(
+                f"{master.key} does not replicate from its external source {channel.source}: {why}", fix
+            )
         is_shared = all(
             replica.replication_user == channel.user and replica.replication_credentials_available
             for replica in facts.replicas
@@ -85,6 +98,8 @@ def _channel_problems(facts: Facts, policy: AnalysisPolicy) -> Iterator[str]:
         )
         if not is_shared and policy.configured_user(channel.source) != channel.user:
             yield (
-                f"after a failover, the successor of {master.key} could not log in to {channel.source}: "
-                f"add the account {channel.user} for that host to MySQLTopologyCredentialsByHost"
+                Advice(
+                    f"after a failover, the successor of {master.key} could not log in to {channel.source}",
+                    f"add the account {channel.user} for that host to MySQLTopologyCredentialsByHost",
+                )
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from services.analysis.codes import AnalysisCode, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import Problem
+from services.model.advice import NO_ADVICE, Advice
 from services.model.instance import Instance
 from services.model.topology.tree import Topology
 
@@ -20,33 +21,36 @@ _STALE_REPLICAS = Problem(
 )
 
 
-def lost_quorum_warning(member: Instance) -> str:
+def lost_quorum_warning(member: Instance) -> Advice:
     if not member.is_last_check_valid or member.has_group_quorum:
-        return ""
+        return NO_ADVICE
     force = "pc.bootstrap" if member.is_galera_node else "group_replication_force_members"
-    return (
-        f"{member.key} has lost the quorum of its group and cannot commit: start or reconnect the other "
-        f"members; only if they are permanently down, force a new quorum by hand with {force}"
+    return Advice(
+        f"{member.key} has lost the quorum of its group and cannot commit",
+        "start or reconnect the other members; only if they are permanently down, force a new "
+        f"quorum by hand with {force}",
     )
 
 
-def offline_member_warning(member: Instance, topology: Topology) -> str:
+def offline_member_warning(member: Instance, topology: Topology) -> Advice:
     is_apart = member.is_last_check_valid and member.group_state == "OFFLINE" and not member.read_only
     if is_apart and any(
         peer.replication_group_name == member.configured_group and peer.serves_group
         for peer in topology.instances.values()
     ):
-        return (
-            f"{member.key} is writable outside its running replication group, so its data can diverge: run "
-            "START GROUP_REPLICATION on it, and put super_read_only = ON in its option file"
+        return Advice(
+            f"{member.key} is writable outside its running replication group, so its data can diverge",
+            "run START GROUP_REPLICATION on it, and put super_read_only = ON in its option file",
         )
     state = member.replication_group_member_state
     if not member.is_last_check_valid or state not in _OUT_OF_GROUP or not member.has_group_quorum:
-        return ""
+        return NO_ADVICE
     fix = (
         "restart it" if member.is_galera_node else "run STOP GROUP_REPLICATION; START GROUP_REPLICATION on it"
     )
-    return f"{member.key} has left its group ({state}) and serves stale data: to bring it back, {fix}"
+    return Advice(
+        f"{member.key} has left its group ({state}) and serves stale data", f"to bring it back, {fix}"
+    )
 
 
 def with_stale_replicas(problem: Problem, facts: Facts, topology: Topology) -> Problem:

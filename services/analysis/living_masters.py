@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import Problem
+from services.model.advice import Advice, Command, Prose
 from services.model.channel import NETWORK_ERRNOS
 from services.model.commit_wait import WaitCause
 from services.model.instance import ThreadState
@@ -31,7 +32,7 @@ _OR_DEAD = frozenset({_Code.ALL_MASTER_REPLICAS_NOT_REPLICATING_OR_DEAD, _Code.M
 @dataclass(frozen=True, slots=True)
 class _Rule:
     problem: Problem
-    reason: Callable[[Facts], str]
+    reason: Callable[[Facts], Advice]
     """Returns the explanation and advice for the operator that is added to the observed facts."""
     instead_of: frozenset[AnalysisCode] = _UNSPECIFIC | _NOT_REPLICATING | _OR_DEAD
 
@@ -58,11 +59,13 @@ def _refuses_connections(f: Facts) -> bool:
     return f.is_master and refused
 
 
-def _cut_off_advice(f: Facts) -> str:
-    waiting = next((replica.key for replica in f.replicas if replica.is_last_check_valid), "REPLICA")
-    return (
-        "check the network and the firewall between them, and the address that the replicas use; by default "
-        f"a replica retries only once a minute, so then run `orchestray -c restart-replica -i {waiting}`"
+def _cut_off_advice(f: Facts) -> Advice:
+    waiting = f.replicas[0].key
+    return Advice(
+        "",
+        "check the network and the firewall between them, and the address that the replicas use; "
+        "by default a replica retries only once a minute, so then run ",
+        Command("restart-replica", waiting),
     )
 
 
@@ -85,14 +88,16 @@ def _waiters_text(f: Facts) -> str:
     return "" if f.stuck is None else pluralize(f.stuck.sessions, "connection waits", "connections wait")
 
 
-def _acknowledgement_advice(f: Facts) -> str:
+def _acknowledgement_advice(f: Facts) -> Advice:
     waiting = f"{_waiters_text(f)} for a semi-sync replica"
-    disable = f"commit unprotected: `orchestray -c disable-semi-sync-master -i {f.instance.key}`"
+    disable = Prose("commit unprotected: ", Command("disable-semi-sync-master", f.instance.key))
     if not f.count_valid:
-        return f"{waiting}: start one, or {disable}"
-    return (
-        f"{waiting}: check the replicas' disks and network; a healthy replica never acknowledges a commit "
-        f"that it had before it connected, so in that case briefly {disable}"
+        return Advice(waiting, "start one, or ", disable)
+    return Advice(
+        waiting,
+        "check the replicas' disks and network; a healthy replica never acknowledges a commit that "
+        "it had before it connected, so in that case briefly ",
+        disable,
     )
 
 
@@ -107,9 +112,10 @@ _STUCK = Problem(
 _RULES = (
     _Rule(
         _STUCK,
-        lambda f: (
-            f"{_waiters_text(f)} in COMMIT, and no transaction has completed meanwhile: the disk is full or "
-            "stalled, or a transaction is very large; check the master's error log"
+        lambda f: Advice(
+            f"{_waiters_text(f)} in COMMIT, and no transaction has completed meanwhile: the disk is "
+            "full or stalled, or a transaction is very large",
+            "check the master's error log",
         ),
     ),
     _Rule(
@@ -128,9 +134,9 @@ _RULES = (
             description="The master is up, but its writes wait for a global read lock",
             recovery=RecoveryKind.NONE,
         ),
-        lambda f: (
-            f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK: wait for its release, "
-            "or kill the connection that holds it"
+        lambda f: Advice(
+            f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK",
+            "wait for its release, or kill the connection that holds it",
         ),
     ),
     _Rule(
@@ -141,7 +147,7 @@ _RULES = (
             is_detected=True,
             recovery=RecoveryKind.LIVING_MASTER,
         ),
-        lambda f: "raise max_connections, or kill connections",
+        lambda f: Advice("", "raise max_connections, or kill connections"),
     ),
     _Rule(
         Problem(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from services.cluster_record.lost_data import parse_gtids_for, shares_history, transactions_on
+from services.model.advice import NO_ADVICE, Advice, Command, Prose
 from services.model.instance import Instance
 from services.model.records.cluster_record import Role
 from services.model.topology.tree import Topology
@@ -10,25 +11,27 @@ from services.model.topology.tree import Topology
 __all__ = ["continuation_advice"]
 
 
-def continuation_advice(master: Instance, topology: Topology) -> str:
+def continuation_advice(master: Instance, topology: Topology) -> Advice:
     """Name the next command that makes the most complete member the master, or return "" if there is none."""
     record = master.cluster_record
     if topology.replicas_of(master.key):
-        return ""
+        return NO_ADVICE
     known = (topology.instances.get(member.key) for member in record.members if not member.has_left)
     reachable = [server for server in known if server is not None and server.is_last_check_valid]
     if not all(server.read_only for server in reachable):  # a writable one may have been promoted already
-        return ""
+        return NO_ADVICE
     able = [server for server in reachable if _may_continue(server, master)]
     if not able:
-        return ""
+        return NO_ADVICE
     best = max(able, key=lambda server: _completeness(server, master))
-    step = f"run `orchestray -c follow-promotion -i {master.key} -d {best.key}`"
+    step = Prose("run ", Command("follow-promotion", master.key, other=best.key))
     if best.is_replica:
-        step = f"let it apply its relay log, then run `orchestray -c reset-replica -i {best.key}` first"
-    return (
-        f"{best.key} does not replicate from {master.key}: start {master.key} if you can; "
-        f"to continue with {best.key} and lose the transactions that it lacks, {step}"
+        step = Prose("let it apply its relay log, then run ", Command("reset-replica", best.key), " first")
+    return Advice(
+        f"{best.key} does not replicate from {master.key}",
+        f"start {master.key} if you can; to continue with {best.key} and lose the transactions that "
+        "it lacks, ",
+        step,
     )
 
 

@@ -6,23 +6,36 @@ from collections.abc import Iterator, Sequence
 
 from services.analysis.codes import AnalysisCode
 from services.analysis.families import Family
-from services.analysis.finding import Finding, from_message
-from services.analysis.gaps import deposed_master_advice
+from services.analysis.finding import Finding, finding_of
 from services.analysis.outages import read_only_advice
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.server_findings import failed_check, unreachable_finding
 from services.analysis.stranded_servers import (
-    detached_member_advice,
+    detached_member_finding,
     former_master_warning,
+    master_of,
+    rebuild_prerequisite,
     rejoin_or_rebuild,
 )
+from services.cluster_record.lost_data import describe_data_loss, is_second_writer
+from services.model.advice import Advice, Command, Prose, merged
 from services.model.commit_wait import is_waiting_for_ack
-from services.model.durability_policy import is_unprotected
+from services.model.durability_policy import is_master_in_service, is_unprotected
 from services.model.instance import Instance
+from services.model.rejoin_state import rejoin_advice
 from services.model.topology.aliases import REBUILDING
-from services.model.topology.tree import Topology
+from services.model.topology.ancestry import was_never_polled
+from services.model.topology.tree import Cluster, Topology
+from services.planning.compatibility import why_settings_incompatible
 
-__all__ = ["detached_findings", "writer_findings"]
+__all__ = [
+    "deposed_master_advice",
+    "detached_findings",
+    "fallback_finding",
+    "fragment_advice",
+    "promoted_member_findings",
+    "writer_findings",
+]
 
 _Code = AnalysisCode
 
@@ -35,19 +48,32 @@ def writer_findings(
     if family.cluster.is_fragment:
         yield from _lone_fragment_findings(master, servers)
     elif not master.is_last_check_valid:
-        label, reason, _ = failed_check(master)
-        yield from_message(_Code.UNREACHABLE_MASTER, key, reason, detail=master.last_check_error, label=label)
+        label, reason, fix = failed_check(master)
+        advice = Advice(reason, fix if master.last_check_outcome.has_replied or not master.seen_at else "")
+        yield finding_of(_Code.UNREACHABLE_MASTER, key, advice, detail=master.last_check_error, label=label)
     elif master.read_only:
         has_writer = any(server.is_last_check_valid and not server.read_only for server in servers)
         if len(servers) > 1 and not has_writer and not master.is_standby:
-            yield from_message(_Code.NO_WRITEABLE_MASTER, key, read_only_advice(master, topology))
+            yield finding_of(_Code.NO_WRITEABLE_MASTER, key, read_only_advice(master, topology))
     elif is_waiting_for_ack(master.commit_wait):
-        yield from_message(_Code.COMMITS_BLOCKED, key, f"the commits of {key} wait for a semi-sync replica")
-    elif _has_fallen_back(master) and topology.replicas_of(key):
-        text = f"semi-sync has timed out on {key}, so it confirms commits that no replica has"
-        yield from_message(
-            _Code.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS, key, text, label="commits asynchronously"
+        yield finding_of(
+            _Code.COMMITS_BLOCKED, key, Advice(f"the commits of {key} wait for a semi-sync replica")
         )
+    elif _has_fallen_back(master) and topology.replicas_of(key):
+        yield fallback_finding(master)
+
+
+def fallback_finding(master: Instance) -> Finding:
+    text = Advice(f"semi-sync has timed out on {master.key}, so it confirms commits that no replica has")
+    return finding_of(
+        _Code.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS, master.key, text, label="commits asynchronously"
+    )
+
+
+def fragment_advice(root: Instance, fragment: Cluster, topology: Topology, policy: AnalysisPolicy) -> Advice:
+    if (master := master_of(root, topology)) is not None:
+        return _root_finding(root, master, topology, policy, is_old_master=True).advice
+    return merged(found.advice for found in _lone_fragment_findings(root, topology.instances_of(fragment)))
 
 
 def _has_fallen_back(master: Instance) -> bool:
@@ -63,17 +89,21 @@ def _lone_fragment_findings(root: Instance, servers: Sequence[Instance]) -> Iter
     recorded = next((server for server in servers if server.cluster_record.master == server.key), None)
     if recorded is None or recorded.key == root.key:
         text = f"{root.key} was replaced, and the master of its cluster is no longer known"
-        yield Finding(_Code.LOST_REPLICA, root.key, text, f"run `orchestray -c forget -i {root.key}`")
+        yield Finding(_Code.LOST_REPLICA, root.key, text, Prose("run ", Command("forget", root.key)))
         return
     reason = (
         f"no server is writable: {root.key} is kept read-only because {recorded.key} replaced it, but "
         f"{recorded.key} replicates from it again"
     )
-    fix = f"to keep {recorded.key} as the master, run `orchestray -c reset-replica -i {recorded.key}`"
+    fix = Prose(f"to keep {recorded.key} as the master, run ", Command("reset-replica", recorded.key))
     if root.is_last_check_valid:
-        fix = (
-            f"to make {root.key} the master again, run `orchestray -c end-deposal -i {root.key}` and then "
-            f"`orchestray -c set-writeable -i {root.key}`; {fix}"
+        fix = Prose(
+            f"to make {root.key} the master again, run ",
+            Command("end-deposal", root.key),
+            " and then ",
+            Command("set-writeable", root.key),
+            "; ",
+            fix,
         )
     yield Finding(_Code.NO_WRITEABLE_MASTER, root.key, reason, fix, label="read-only, kept as an old master")
 
@@ -91,7 +121,7 @@ def detached_findings(
             elif server.is_last_check_valid:
                 text = f"{server.key} replicates from {server.master_key}, which is not the master"
                 remedy = rejoin_or_rebuild(server, master, topology)
-                yield from_message(_Code.LOST_REPLICA, server.key, f"{text}; {remedy}", label="left behind")
+                yield finding_of(_Code.LOST_REPLICA, server.key, remedy.after(text), label="left behind")
 
 
 def _root_finding(
@@ -102,15 +132,47 @@ def _root_finding(
         if not is_old_master or server.last_check_outcome.has_replied:
             return unreachable_finding(server)
         text, label = former_master_warning(server), "old master, fenced if it returns"
-        return from_message(_Code.LOST_REPLICA, key, text, detail=server.last_check_error, label=label)
+        return finding_of(_Code.LOST_REPLICA, key, text, detail=server.last_check_error, label=label)
     if not server.read_only and not master.read_only:
-        separate = "" if is_old_master else "; if it is a separate cluster, forget it and discover it again"
-        reason = f"{key} accepts writes beside the master {master.key}, so their data can diverge"
-        fix = f"run `orchestray -c set-read-only -i {key}`, and compare their data{separate}"
-        return Finding(_Code.SECOND_WRITER, key, reason, fix, label="second writer")
+        return _second_writer_finding(server, master, is_old_master=is_old_master)
     if is_old_master:
         text = deposed_master_advice(server, master, topology, policy)
-        return from_message(_Code.DEPOSED_MASTER, key, text, label="old master, does not replicate")
-    text = detached_member_advice(server, master, topology)
-    retired = f"; if it is retired, run `orchestray -c forget -i {key}`"
-    return from_message(_Code.DETACHED_MEMBER, key, text + retired, label="has no source")
+        return finding_of(_Code.DEPOSED_MASTER, key, text, label="old master, does not replicate")
+    return detached_member_finding(server, master, topology)
+
+
+def deposed_master_advice(
+    instance: Instance, master: Instance, topology: Topology, policy: AnalysisPolicy
+) -> Advice:
+    is_in_doubt = master.read_only and (not is_master_in_service(master) or describe_data_loss(master, ()))
+    if (is_in_doubt or was_never_polled(master)) and instance.downtime_reason != REBUILDING:
+        return Advice(f"{instance.key} is deposed", "it can rejoin once its cluster has a writable master")
+    mismatch = why_settings_incompatible(instance, master, policy.replication)
+    return rejoin_advice(instance, master, mismatch, rebuild_prerequisite(instance, master, topology))
+
+
+def promoted_member_findings(master: Instance, topology: Topology) -> Iterator[Finding]:
+    """Report the members that were promoted by hand while the master was away."""
+    for member in () if master.read_only else master.cluster_record.members:
+        server = topology.instances.get(member.key)
+        if server is not None and server.is_last_check_valid and is_second_writer(server, member, master):
+            yield _second_writer_finding(server, master)
+
+
+def _second_writer_finding(server: Instance, master: Instance, *, is_old_master: bool = False) -> Finding:
+    key = server.key
+    separate = "" if is_old_master else "; if it is a separate cluster, forget it and discover it again"
+    reason = f"{key} accepts writes beside the master {master.key}, so their data can diverge"
+    fix = Prose("run ", Command("set-read-only", key), f", and compare their data{separate}")
+    if master.last_check_outcome.is_connection_failure and not is_old_master:
+        first = Prose(Command("reset-replica", key), ", then ") if server.is_replica else ""
+        reason = (
+            f"{key} was promoted while {master.key} was down, and each may have writes that the other lacks"
+        )
+        fix = Prose(
+            f"start {master.key} read-only and compare their data; to continue with {key} and lose the "
+            "writes that it lacks, run ",
+            first,
+            Command("follow-promotion", master.key, other=key),
+        )
+    return Finding(_Code.SECOND_WRITER, key, reason, fix, label="second writer")

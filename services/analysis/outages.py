@@ -7,6 +7,7 @@ from services.analysis.restored_masters import check_write_gate, is_upstream_of_
 from services.analysis.stranded_servers import broken_replicas_advice
 from services.cluster_record.lost_data import is_recorded_server
 from services.cluster_record.write_gate import WriteReason
+from services.model.advice import NO_ADVICE, Advice, Command
 from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import Role, WriteState
@@ -17,11 +18,11 @@ from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 __all__ = ["outage_advice", "read_only_advice", "read_only_ring_warning", "unfinished_promotion_warning"]
 
 
-def outage_advice(facts: Facts, topology: Topology) -> str:
-    """Advise on a master whose finding is not actionable. Return "" if it may still be accepting writes."""
+def outage_advice(facts: Facts, topology: Topology) -> Advice:
+    """Advise on a master whose finding is not actionable. It is empty if it may still be accepting writes."""
     master = facts.instance
     if master.is_downtimed and master.downtime_reason == REBUILDING:
-        return ""  # its data is incomplete
+        return NO_ADVICE  # its data is incomplete
     is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
     is_promoted = master.cluster_record.writes is WriteState.WRITABLE  # its downtime has not ended yet
     is_lost = is_lost and not is_promoted and not is_upstream_of_recorded_master(master, topology)
@@ -35,13 +36,13 @@ def outage_advice(facts: Facts, topology: Topology) -> str:
         or master.in_group
         or not facts.count_valid
     ):
-        return ""
+        return NO_ADVICE
     is_connected = any(
         r.is_last_check_valid and r.receiver_state is ThreadState.RUNNING for r in facts.replicas
     )
     if is_connected and not master.last_check_outcome.is_timeout:
-        return ""  # every crash looks like this for the first few milliseconds
-    return f"if it is really down, run `orchestray -c force-master-failover -i {master.key}`"
+        return NO_ADVICE  # every crash looks like this for the first few milliseconds
+    return Advice("", "if it is really down, run ", Command("force-master-failover", master.key))
 
 
 def _master_of_former_cluster(server: Instance, topology: Topology) -> Instance | None:
@@ -73,34 +74,37 @@ def _master_of_replaced_member(server: Instance, topology: Topology) -> Instance
     return None
 
 
-def read_only_advice(master: Instance, topology: Topology) -> str:
+def read_only_advice(master: Instance, topology: Topology) -> Advice:
     if writer := _master_of_former_cluster(master, topology):
-        return (
-            f"{master.key} stays read-only: it was a replica, and {writer.key} is still the master of that "
-            "cluster; point it to a source again, and use set-writeable only to start a separate cluster"
+        return Advice(
+            f"{master.key} stays read-only: it was a replica, and {writer.key} is still the master of "
+            "that cluster",
+            "point it to a source again, and use set-writeable only to start a separate cluster",
         )
     if writer := _master_of_replaced_member(master, topology):
-        return (
-            f"{master.key} stays read-only: it has the address of a replica of {writer.key}, but not that "
-            "cluster's data; use set-writeable only to start a separate cluster"
+        return Advice(
+            f"{master.key} stays read-only: it has the address of a replica of {writer.key}, but not "
+            "that cluster's data",
+            "use set-writeable only to start a separate cluster",
         )
-    if refusal := check_write_gate(WriteReason.REQUEST, master, topology).refusal:
-        return f"{master.key} stays read-only: {refusal}"
+    if not (gate := check_write_gate(WriteReason.REQUEST, master, topology)).is_granted:
+        return Advice(f"{master.key} stays read-only: {gate.objections[0].text}", gate.objections[0].fix)
     if is_pending_writable(master):
         why = "is waiting for a replica" if master.durability.is_held else "started read-only"
-        return f"{master.key} {why}: DurabilityPolicy makes it writable once that is safe"
-    return (
-        f"{master.key} is the master and is read-only; unless that is intended, make it writable with "
-        f"`orchestray -c set-writeable -i {master.key}`"
+        return Advice(f"{master.key} {why}", "DurabilityPolicy makes it writable once that is safe")
+    return Advice(
+        f"{master.key} is the master and is read-only",
+        "unless that is intended, make it writable with ",
+        Command("set-writeable", master.key),
     )
 
 
-def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
+def unfinished_promotion_warning(server: Instance, topology: Topology) -> Advice:
     """Warn about a recorded master that has a replication channel to the server that it replaced."""
     record = server.cluster_record
     if record.master != server.key or not server.is_replica or not server.is_last_check_valid:
-        return ""
-    cluster, reset = topology.cluster_of(server.key), f"`orchestray -c reset-replica -i {server.key}`"
+        return NO_ADVICE
+    cluster, reset = topology.cluster_of(server.key), Command("reset-replica", server.key)
     old = topology.instances.get(server.master_key)
     is_below = server.receiver_state is not ThreadState.STOPPED or (old is not None and old.is_replica)
     reopen = (
@@ -109,31 +113,37 @@ def unfinished_promotion_warning(server: Instance, topology: Topology) -> str:
         else ""
     )
     if cluster is not None and cluster.is_fragment and (is_below or is_refused_by_source(server)):
-        return (
+        return Advice(
             f"{server.key} is the master of its cluster, but replicates directly or indirectly from the "
-            f"deposed master {cluster.master_key}; to keep it as the master, run {reset}{reopen}"
+            f"deposed master {cluster.master_key}",
+            "to keep it as the master, run ",
+            reset,
+            reopen,
         )
     if old is None or server.receiver_state is not ThreadState.STOPPED or old.is_replica:
-        return ""
+        return NO_ADVICE
     member = record.member(old.key)
     is_replaced = old.downtime_reason == LOST_IN_RECOVERY or (
         member is not None and member.role is Role.MASTER
     )
     if not is_replaced or (old.is_last_check_valid and not old.read_only):
-        return ""
-    return (
-        f"{server.key} has replaced {old.key} as the master, but still has a replication channel to it: "
-        f"remove the channel with {reset}{reopen}"
+        return NO_ADVICE
+    return Advice(
+        f"{server.key} has replaced {old.key} as the master, but still has a replication channel to it",
+        "remove the channel with ",
+        reset,
+        reopen,
     )
 
 
-def read_only_ring_warning(master: Instance, topology: Topology) -> str:
+def read_only_ring_warning(master: Instance, topology: Topology) -> Advice:
     """Warn about a read-only master that replicates from an indirect replica, as after a partial restore."""
     source = topology.instances.get(master.master_key)
     is_ring = source is not None and source.cluster_name == master.cluster_name and not master.is_co_master
     if not is_ring or not master.read_only or not master.is_last_check_valid:
-        return ""
-    return (
-        f"{master.key} is read-only and replicates from its own indirect replica {master.master_key}; unless "
-        f"that ring is intended, break it with `orchestray -c reset-replica -i {master.key}`"
+        return NO_ADVICE
+    return Advice(
+        f"{master.key} is read-only and replicates from its own indirect replica {master.master_key}",
+        "unless that ring is intended, break it with ",
+        Command("reset-replica", master.key),
     )

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from services.analysis.codes import AnalysisCode
-from services.analysis.finding import Finding, from_message
+from services.analysis.finding import Finding, finding_of
+from services.model.advice import Advice
 from services.model.instance import Instance
 from services.planning.failover.survival import OutagePrediction, Outcome
 from services.planning.plan import FailoverPlan, Refusal
@@ -35,6 +36,8 @@ class Prospect:
     decided: FailoverPlan | Refusal | None = None
     outage: OutagePrediction | None = None
     holdups: tuple[Holdup, ...] = ()
+    is_review: bool = False
+    """Whether to report the operator's choices too, as ``orchestray check`` does."""
 
 
 NO_PROSPECT = Prospect()
@@ -55,8 +58,8 @@ def successor_findings(
     key, outage, decided = master.key, prospect.outage, prospect.decided
     if master.is_group_member:
         if len(servers) > 1 and not group_survivors(master, servers):
-            text = f"if {key} died, its group would have no majority: start or add a member"
-            yield from_message(AnalysisCode.NO_SUCCESSOR, key, text)
+            text = Advice(f"if {key} died, its group would have no majority", "start or add a member")
+            yield finding_of(AnalysisCode.NO_SUCCESSOR, key, text)
         return
     is_unwanted = any(holdup.kind in ("filter", "ignored") for holdup in prospect.holdups)
     if decided is None or outage is None or outage.outcome is not Outcome.NEEDS_HUMAN or is_unwanted:
@@ -71,7 +74,7 @@ def successor_findings(
     elif decided.closed:
         reason = f"if {key} died, its successor would be unusable: {decided.closed}"
         yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, outage.fix)
-    elif has_broken or not any(peer.sql_delay_seconds for peer in replicas):  # a delay is a choice
+    elif has_broken or prospect.is_review or not any(peer.sql_delay_seconds for peer in replicas):
         reason = f"if {key} died, {decided.successor} would be promoted, but its commits would hang"
         fix = f"repair the other replicas, or {outage.fix}" if has_broken else outage.fix
         detail = "too few semi-sync replicas would be left"
@@ -88,5 +91,5 @@ def held_back_findings(master: Instance, prospect: Prospect) -> Iterator[Finding
     is_chosen = any(holdup.kind in _CHOSEN or holdup.is_planned for holdup in holdups)
     if not holdups or is_chosen or prospect.decided is None or master.is_group_member:
         return
-    text = ": ".join(filter(None, (f"if {master.key} died, no failover would start", *holdups[0][1:3])))
-    yield from_message(AnalysisCode.FAILOVER_HELD_BACK, master.key, text)
+    text = Advice(f"if {master.key} died, no failover would start: {holdups[0].text}", holdups[0].fix)
+    yield finding_of(AnalysisCode.FAILOVER_HELD_BACK, master.key, text)

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 
 from services.analysis.codes import AnalysisCode, Emergency, Evidence, RecoveryKind
 from services.analysis.facts import Facts
+from services.model.advice import Advice
 
 __all__ = ["NO_PROBLEM", "PROBLEMS", "Problem", "as_disputed", "match_problem"]
 
@@ -37,7 +38,7 @@ class Problem:
     """Whether automatic recovery is skipped while all replicas are downtimed."""
     obstacles: tuple[str, ...] = ()
     """The reasons why this problem has no recovery."""
-    facts: tuple[str, ...] = ()
+    facts: tuple[Advice, ...] = ()
     """Explanations for operators, in addition to the facts observed on the server."""
 
 
@@ -379,5 +380,5 @@ def as_disputed(problem: Problem, facts: Sequence[str]) -> Problem:
         f"{problem.code} as seen from this node, but no raft majority confirms it: {'; '.join(facts)}",
         emergency=Emergency.REREAD_MASTER_AND_REPLICAS,
         is_detected=True,
-        facts=tuple(facts),
+        facts=tuple(map(Advice, facts)),
     )

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from services.analysis.families import Family
 from services.analysis.finding import Finding
 from services.model.abilities import Feature
+from services.model.advice import Command, Prose, joined
 from services.model.instance import Instance
-from services.model.keys import NO_KEY, InstanceKey
+from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 from services.planning.failover.rehearsal import rehearse
 from services.planning.operations.kinds import OPERATION_KINDS, plan_operation
@@ -21,15 +21,10 @@ from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebui
 from services.planning.rejoin.rejoin import REJOIN
 from services.planning.rejoin.rewind import REWIND, plan_rewind
 
-__all__ = ["RemedyChecker", "commands_in"]
+__all__ = ["RemedyChecker"]
 
-_COMMAND = re.compile(r"`(orchestray -c ([a-z-]+)( [^`]*)?)`")
 _MAX_NESTING = 2
 """A refusal can name another command, which is checked in turn."""
-
-
-def commands_in(remedy: str) -> list[str]:
-    return list(dict.fromkeys(match[1] for match in _COMMAND.finditer(remedy)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,34 +37,34 @@ class RemedyChecker:
 
     def checked(self, finding: Finding) -> Finding:
         """Return the finding with each command that would be refused replaced by what is missing."""
-        return replace(finding, reason=self._check(finding.reason), remedy=self._check(finding.remedy))
+        return replace(finding, remedy=self.check(finding.remedy))
 
-    def _check(self, text: str, depth: int = 0) -> str:
+    def check(self, text: str, depth: int = 0) -> Prose:
         deposed = {tree.master_key for tree in self.family.trees if tree.is_fragment}
 
-        def check_command(match: re.Match[str]) -> str:
-            name, words = match[2], (match[3] or "").split()
-            if name == "end-deposal":  # the commands that follow it are planned without the fence
-                deposed.discard(self._key_after("-i", words))
-            if not (why := self._why_refused(name, words, frozenset(deposed))):
-                return match[0]
-            why = self._check(why, depth + 1) if depth < _MAX_NESTING else _COMMAND.sub(r"\2", why)
-            return f"{name} (not possible now: {why})"
+        def check_command(command: Command) -> str | Command:
+            if command.name == "end-deposal":  # the commands that follow it are planned without the fence
+                deposed.discard(command.server)
+            if depth > _MAX_NESTING:
+                return command.name
+            why = self._why_refused(command, frozenset(deposed))
+            return (
+                Prose(f"{command.name} (not possible now: ", self.check(why, depth + 1), ")")
+                if why
+                else command
+            )
 
-        return _COMMAND.sub(check_command, text)
+        return Prose(
+            *(check_command(part) if isinstance(part, Command) else part for part in Prose(text).parts)
+        )
 
-    def _key_after(self, option: str, words: list[str]) -> InstanceKey:
-        name = next(iter(words[words.index(option) + 1 :]), "") if option in words else ""
-        keys = (key for tree in self.family.trees for key in tree.instance_keys)
-        return next((key for key in keys if str(key) == name), NO_KEY)
-
-    def _why_refused(self, name: str, words: list[str], deposed: frozenset[InstanceKey]) -> str:
-        key, other = self._key_after("-i", words), self._key_after("-d", words)
-        if name not in OPERATION_KINDS or key == NO_KEY:  # it has no planner, or is only an example
-            return ""
+    def _why_refused(self, command: Command, deposed: frozenset[InstanceKey]) -> str:
+        name, key, other = command.name, command.server, command.other
+        if name not in OPERATION_KINDS or not any(key in tree.instance_keys for tree in self.family.trees):
+            return ""  # it has no planner, or is only an example
         server, policy = self.topology.instances[key], self.policy_of(name, deposed)
         servers, master = self.family.servers(self.topology), self.family.cluster.master_key
-        is_forced = not {"--accept-loss", "--force"}.isdisjoint(words)
+        is_forced = not {"--accept-loss", "--force"}.isdisjoint(command.options.split())
         if name == REBUILD:
             plan = self._plan_rebuild(server, other, servers, policy)
         elif name == REWIND:
@@ -78,7 +73,7 @@ class RemedyChecker:
             promotion = replace(policy.takeover.promotion, designated=other, forced=is_forced, reopens=True)
             plan = rehearse("", server, self.topology.replicas_of(key), promotion, servers).decided
             if isinstance(plan, Refusal):
-                return "; ".join(filter(None, (plan.reason, plan.way)))
+                return joined((plan.reason, plan.way))
         else:
             needs_master = name in (REJOIN, RETIRE) or (key in deposed and name.startswith("gtid-errant"))
             request = OperationRequest(

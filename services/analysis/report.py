@@ -10,15 +10,19 @@ from services.analysis.catalog import Severity, severity_of
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.evidence import evaluate_evidence, format_obstacle
 from services.analysis.facts import Facts, collect_facts
+from services.analysis.finding import Finding, finding_of
 from services.analysis.gaps import collect_warnings
 from services.analysis.groups import with_stale_replicas
 from services.analysis.living_masters import refine_problem
+from services.analysis.master_findings import fallback_finding, fragment_advice
 from services.analysis.outages import outage_advice
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.problems import NO_PROBLEM, Problem, as_disputed, match_problem
 from services.analysis.restored_masters import with_write_gate
+from services.analysis.server_findings import data_findings, replication_findings
 from services.analysis.stranded_servers import former_master_warning, master_of
-from services.analysis.structure import advice_for, structure_problems_of
+from services.analysis.structure import structure_findings, structure_problems_of
+from services.model.advice import NO_ADVICE, Advice, joined
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
@@ -119,22 +123,22 @@ class ReplicationAnalysis(Value, frozen=True, kw_only=True):
     """Whether the problem requires a recovery and the evidence is complete (`services.analysis.evidence`)."""
     reasons: tuple[str, ...]
     """The facts behind the finding, and any evidence that is still missing for a recovery."""
-    obstacles: tuple[str, ...]
+    obstacles: tuple[Advice, ...]
     """The reasons why no recovery is started."""
     severity: Severity
     emergency: Emergency
     is_detected: bool
     """Whether a failure detection is recorded and the detection hooks are run."""
     recovery: RecoveryKind
-    evidence: tuple[str, ...] = ()
+    evidence: tuple[Advice, ...] = ()
     """The part of ``reasons`` that describes the problem itself."""
-    remedy: str = ""
+    remedy: Advice = NO_ADVICE
     """The part of ``reasons`` that says how to end an outage."""
 
-    advice: tuple[tuple[AnalysisCode, str], ...] = ()
-    """The cause and the fix of each structure warning."""
+    findings: tuple[Finding, ...] = ()
+    """The findings behind the structure warnings, which become part of the verdict."""
 
-    def with_obstacle(self, obstacle: str) -> ReplicationAnalysis:
+    def with_obstacle(self, obstacle: Advice) -> ReplicationAnalysis:
         return replace(
             self, reasons=(*self.reasons, format_obstacle(obstacle)), obstacles=(*self.obstacles, obstacle)
         )
@@ -203,15 +207,16 @@ def analyze_instances(
         if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
             # During the copy, the server has no source and restarts, so it looks like a failed master.
             problem, structure = NO_PROBLEM, ()
-            gaps = {code: text for code, text in gaps.items() if code in _REBUILD_CODES}
+            gaps = [gap for gap in gaps if gap.code in _REBUILD_CODES]
         if problem.code is AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS and _is_replaced(instance, topology):
             problem, structure = NO_PROBLEM, ()
-            gaps = {AnalysisCode.LOST_REPLICA: former_master_warning(instance)}
+            gaps = [finding_of(AnalysisCode.LOST_REPLICA, instance.key, former_master_warning(instance))]
         if instance.key in disputed:
             problem = as_disputed(problem, disputed[instance.key])
-        if AnalysisCode.DEPOSED_MASTER in gaps:  # a deposed master is meant to be read-only
+        codes = [gap.code for gap in gaps]
+        if AnalysisCode.DEPOSED_MASTER in codes:  # a deposed master is meant to be read-only
             structure = tuple(code for code in structure if code is not AnalysisCode.NO_WRITEABLE_MASTER)
-        structure = tuple(dict.fromkeys((*structure, *gaps)))
+        structure = tuple(dict.fromkeys((*structure, *codes)))
         if problem is not NO_PROBLEM or structure or include_no_problem:
             yield _build_finding(facts, problem, structure, gaps, topology=topology, policy=policy)
 
@@ -258,7 +263,7 @@ def _build_finding(
     facts: Facts,
     problem: Problem,
     structure: tuple[AnalysisCode, ...],
-    gaps: Mapping[AnalysisCode, str],
+    gaps: list[Finding],
     *,
     topology: Topology,
     policy: AnalysisPolicy,
@@ -269,16 +274,17 @@ def _build_finding(
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
     # A semi-sync repair does not make a read-only master writable.
     is_handled = verdict.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC
-    is_advised = not facts.is_valid and AnalysisCode.COMMITS_BLOCKED in gaps
+    is_advised = not facts.is_valid and AnalysisCode.COMMITS_BLOCKED in structure
     needs_remedy = is_top and not (is_handled or is_advised or facts.is_group_member)
-    remedy = outage_advice(facts, topology) if needs_remedy else ""
+    remedy = outage_advice(facts, topology) if needs_remedy else NO_ADVICE
     is_replicas_downtimed = problem.is_skipped_with_replicas and facts.count_downtimed == facts.count_replicas
-    advice = {code: gaps.get(code) or advice_for(code, facts) for code in structure}
-    # Only `outage_advice` checks whether the server may be made writable.
-    if not details.is_fragment and AnalysisCode.NO_WRITEABLE_MASTER not in gaps:
-        advice.pop(AnalysisCode.NO_WRITEABLE_MASTER, None)
+    findings = [*structure_findings(structure, instance.key), *gaps]
     # Structure advice would distract from a failure, or from the remedy for an outage.
-    texts = advice.values() if problem is NO_PROBLEM and not remedy else gaps.values()
+    is_calm = problem is NO_PROBLEM and not remedy
+    texts = [finding.advice for finding in (findings if is_calm else gaps)]
+    texts += _related_advice(structure if is_calm else [problem.code], facts, topology, policy)
+    if AnalysisCode.NO_WRITEABLE_MASTER in structure and facts.is_valid and remedy:
+        findings.append(finding_of(AnalysisCode.NO_WRITEABLE_MASTER, instance.key, remedy))
     return ReplicationAnalysis(
         analyzed_instance_key=instance.key,
         analyzed_instance_master_key=instance.master_key,
@@ -301,7 +307,9 @@ def _build_finding(
         replicas=tuple(replica.key for replica in facts.replicas),
         is_failing_to_connect_to_master=facts.is_failing_to_connect,
         analysis=problem.code,
-        description="; ".join(gaps.values()) if gaps and problem is NO_PROBLEM else problem.description,
+        description=joined(gap.advice for gap in gaps)
+        if gaps and problem is NO_PROBLEM
+        else problem.description,
         structure_analysis=structure,
         is_downtimed=instance.is_downtimed,
         is_replicas_downtimed=is_replicas_downtimed,
@@ -332,16 +340,36 @@ def _build_finding(
         max_replica_gtid_errant=facts.max_gtid_errant,
         is_read_only=instance.read_only,
         actionable=verdict.actionable,
-        reasons=(*verdict.reasons, *problem.facts, *dict.fromkeys(texts), *filter(None, [remedy])),
-        advice=tuple(advice.items()),
+        reasons=(
+            *verdict.observations,
+            *map(format_obstacle, verdict.obstacles),
+            *problem.facts,
+            *filter(None, dict.fromkeys((*texts, remedy))),
+        ),
+        findings=tuple(findings),
         obstacles=verdict.obstacles,
         severity=_severity(instance, (problem.code, *structure), details, topology),
         emergency=problem.emergency,
         is_detected=problem.is_detected and not instance.maintenance,
         recovery=problem.recovery,
-        evidence=(*verdict.reasons[: len(verdict.reasons) - len(verdict.obstacles)], *problem.facts),
+        evidence=(*map(Advice, verdict.observations), *problem.facts),
         remedy=remedy,
     )
+
+
+def _related_advice(
+    codes: Collection[AnalysisCode], facts: Facts, topology: Topology, policy: AnalysisPolicy
+) -> Iterator[Advice]:
+    """Explain orchestrator's codes by the verdict's rules, which are more exact or name another server."""
+    server, cluster = facts.instance, topology.cluster_of(facts.instance.key)
+    if AnalysisCode.ERRANT_GTID in codes:
+        yield from (found.advice for replica in facts.replicas for found in data_findings(replica, server))
+    if AnalysisCode.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER in codes:
+        yield from (found.advice for found in replication_findings(server, topology, policy))
+    if AnalysisCode.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS in codes:
+        yield fallback_finding(server).advice
+    if AnalysisCode.NO_WRITEABLE_MASTER in codes and cluster is not None and cluster.is_fragment:
+        yield fragment_advice(server, cluster, topology, policy)
 
 
 def _cluster_details(instance: Instance, topology: Topology, policy: AnalysisPolicy) -> ClusterDetails:

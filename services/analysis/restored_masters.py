@@ -15,6 +15,7 @@ from services.cluster_record.lost_data import (
 )
 from services.cluster_record.updates import stray_members
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.model.advice import NO_ADVICE, Advice, Command, Prose
 from services.model.instance import Instance
 from services.model.records.cluster_record import Role
 from services.model.rejoin_state import rebuild_command
@@ -48,7 +49,7 @@ def with_write_gate(problem: Problem, facts: Facts, topology: Topology) -> Probl
     if own is None and not is_upstream_of_recorded_master(master, topology):
         return problem
     if own is not None and own.role is Role.MASTER and (loss := _describe_loss(facts)):
-        return replace(_LOST_DATA, facts=(f"{master.key} has lost data: {loss}",))
+        return replace(_LOST_DATA, facts=(Advice(f"{master.key} has lost data: {loss}"),))
     is_repair = problem.recovery is RecoveryKind.SET_WRITEABLE
     if is_repair and check_write_gate(WriteReason.READ_ONLY_ROOT, master, topology).refusal:
         return NO_PROBLEM
@@ -78,16 +79,19 @@ def _describe_loss(facts: Facts) -> str:
     return loss if any(gtids & wanted if wanted else gtids and gtids >= recorded for gtids in held) else ""
 
 
-def lost_data_warning(facts: Facts) -> str:
+def lost_data_warning(facts: Facts) -> Advice:
     """Warn about a master that accepts writes although it has lost transactions that its replicas have."""
     master = facts.instance
     ahead, are_all = replicas_with_lost_data(master.cluster_record)
     if not ahead or not facts.is_valid or master.read_only:
-        return ""
+        return NO_ADVICE
     names = ", ".join(str(member.key) for member in ahead)
     first = next((r for r in facts.replicas if r.key == ahead[0].key), Instance(key=ahead[0].key))
-    revert = f"`orchestray -c force-master-failover -i {master.key} --accept-loss`"
+    revert = Command("force-master-failover", master.key, "--accept-loss")
     return (
-        f"{master.key} was restored or reinstalled, and lacks transactions that are still on {names}; to "
-        f"keep its current data, run {rebuild_command(first)}"
-    ) + (f"; to go back to a replica's data, run {revert}" if are_all else "")
+        Advice(
+            f"{master.key} was restored or reinstalled, and lacks transactions that are still on {names}",
+            "to keep its current data, run ",
+            rebuild_command(first),
+        )
+    ).also(Prose("; to go back to a replica's data, run ", revert) if are_all else "")

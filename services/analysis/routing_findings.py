@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from services.analysis.codes import AnalysisCode
 from services.analysis.finding import Finding
+from services.model.advice import Command, Prose
 from services.model.instance import Instance
 
 __all__ = ["routing_findings"]
@@ -23,9 +24,11 @@ def routing_findings(master: Instance, servers: Iterable[Instance]) -> Iterator[
         elif key == master.key or _may_succeed(server, master):
             reason = f"HAProxy's writer checks do not name {key}, so writes would fail after its promotion"
             if key != master.key:
-                fix += (
-                    "; if it must never be the master, have DetectPromotionRuleQuery return must_not, or run "
-                    f"`orchestray -c register-candidate -i {key} -R must_not` from cron, as that expires"
+                fix += Prose(
+                    "; if it must never be the master, have DetectPromotionRuleQuery return must_not, "
+                    "or run ",
+                    Command("register-candidate", key, "-R must_not"),
+                    " from cron, as that expires",
                 )
             yield Finding(AnalysisCode.UNROUTED_SUCCESSOR, key, reason, fix, label=_LABEL)
 

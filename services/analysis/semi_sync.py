@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from services.analysis.facts import Facts
+from services.model.advice import NO_ADVICE, Advice, Command, Prose, joined, merged
 from services.model.durability_policy import (
     DurabilityPolicy,
     is_remote,
@@ -34,19 +35,20 @@ __all__ = [
 
 _DEFAULT_TIMEOUT_MS = 10_000
 
-POLICY_PENDING = (
+POLICY_PENDING = Advice(
+    "",
     "the policy is applied once a replica has caught up, unless it is paused by a downtime, by "
-    "maintenance, or because recoveries are disabled"
+    "maintenance, or because recoveries are disabled",
 )
 
 
-def semi_sync_gap(facts: Facts) -> str:
-    """Describe the semi-sync settings that are not lossless. Return "" if there are none."""
+def semi_sync_gap(facts: Facts) -> Advice:
+    """Describe the semi-sync settings that are not lossless. It is empty if there are none."""
     master, enabled = facts.instance, facts.count_semi_sync
     if not facts.is_reachable_master or not facts.count_replicas:
-        return ""
+        return NO_ADVICE
     if not master.semi_sync_master_enabled and not enabled:
-        return ""  # without any semi-sync, the cluster is assumed to be intentionally asynchronous
+        return NO_ADVICE  # without any semi-sync, the cluster is assumed to be intentionally asynchronous
     gaps, fixes = [], []
     if not master.semi_sync_master_enabled:  # the other settings have no effect while it is off
         off = next(unsafe_settings(master))
@@ -64,24 +66,23 @@ def semi_sync_gap(facts: Facts) -> str:
             )
             fixes.append(f"enable it on {missing} more")
     if not gaps:
-        return ""
-    fix = f" (fix: {'; '.join(fixes)})" if fixes else ""
-    return f"a failover from {master.key} can lose committed writes: {'; '.join(gaps)}{fix}"
+        return NO_ADVICE
+    return Advice(f"a failover from {master.key} can lose committed writes: {'; '.join(gaps)}", joined(fixes))
 
 
-def blocked_commits_warning(facts: Facts, policy: DurabilityPolicy) -> str:
+def blocked_commits_warning(facts: Facts, policy: DurabilityPolicy) -> Advice:
     """Warn about a lossless master whose commits block because it has too few semi-sync replicas."""
     master = facts.instance
     if master.read_only or not has_lossless_settings(master) or not master.semi_sync_master_status:
-        return ""
+        return NO_ADVICE
     if not facts.is_valid:
-        return _cut_off_warning(facts) if is_cut_off(master, policy) else ""
+        return _cut_off_warning(facts) if is_cut_off(master, policy) else NO_ADVICE
     wanted, clients = master.required_ack_count, _max_connected_clients(facts)
     is_blocked = clients < wanted and not facts.locks_out_replicas
-    return too_few_acks_warning(master.key, wanted, clients) if is_blocked else ""
+    return too_few_acks_warning(master.key, wanted, clients) if is_blocked else NO_ADVICE
 
 
-def _cut_off_warning(facts: Facts) -> str:
+def _cut_off_warning(facts: Facts) -> Advice:
     """Warn if an unreachable master is still connected to replicas, but too few of them can acknowledge."""
     master = facts.instance
     is_connected = not facts.failed_witness and any(map(is_receiving, facts.replicas))
@@ -93,15 +94,16 @@ def _cut_off_warning(facts: Facts) -> str:
     polled = [replica for replica in facts.replicas if replica.is_last_check_valid]
     possible = count_possible_acknowledgers(polled) + unseen + clients.unknown
     if not is_connected or possible >= master.required_ack_count:
-        return ""
-    return (
-        f"commits on {master.key} are probably blocked: neither this node nor enough semi-sync replicas "
-        "can reach it, although a replica is still connected; repair the network, or replace it with "
-        f"`orchestray -c force-master-failover -i {master.key}`"
+        return NO_ADVICE
+    return Advice(
+        f"commits on {master.key} are probably blocked: neither this node nor enough semi-sync "
+        "replicas can reach it, although a replica is still connected",
+        "repair the network, or replace it with ",
+        Command("force-master-failover", master.key),
     )
 
 
-def blocked_applier_warning(facts: Facts) -> str:
+def blocked_applier_warning(facts: Facts) -> Advice:
     """Warn about a replica whose SQL thread waits for semi-sync acknowledgements that cannot arrive."""
     replica = facts.instance
     waits = replica.semi_sync_master_enabled and replica.semi_sync_master_status  # OFF after a timeout
@@ -109,48 +111,56 @@ def blocked_applier_warning(facts: Facts) -> str:
     if not (
         facts.is_valid and replica.is_replica and waits and logs and replica.semi_sync_master_wait_no_replica
     ):
-        return ""
+        return NO_ADVICE
     is_brief = replica.semi_sync_master_timeout_ms <= _DEFAULT_TIMEOUT_MS
     if is_brief or _max_connected_clients(facts) >= replica.required_ack_count:
-        return ""
+        return NO_ADVICE
     name = replica.semi_sync_source_names.source_enabled
     persisted = f" and run RESET PERSIST IF EXISTS {name}" if replica.can_persist else ""
     # Semi-sync may be all that keeps a writable replica from confirming commits as a second writer.
     is_exposed = not replica.read_only and not replica.is_co_master
-    first = f"`orchestray -c set-read-only -i {replica.key}` and, once that succeeds, " if is_exposed else ""
-    return (
-        f"the SQL thread of {replica.key} hangs at each commit, because {name} is ON there and too few "
-        f"replicas acknowledge: run {first}`orchestray -c disable-semi-sync-master -i {replica.key}`, then "
-        f"remove the setting from its option file{persisted}"
+    first = Prose(Command("set-read-only", replica.key), " and, once that succeeds, ") if is_exposed else ""
+    return Advice(
+        f"the SQL thread of {replica.key} hangs at each commit, because {name} is ON there and too "
+        "few replicas acknowledge",
+        "run ",
+        first,
+        Command("disable-semi-sync-master", replica.key),
+        f", then remove the setting from its option file{persisted}",
     )
 
 
-def stopped_acknowledgers_warning(facts: Facts) -> str:
+def stopped_acknowledgers_warning(facts: Facts) -> Advice:
     """Warn if a lossless master depends on replicas that acknowledge its commits without applying them."""
     master = facts.instance
     acknowledging = [replica for replica in facts.replicas if is_acknowledging(replica)]
     stopped = [replica for replica in acknowledging if replica.applier_state is ThreadState.STOPPED]
     has_others = len(acknowledging) - len(stopped) >= master.required_ack_count
     if not stopped or has_others or not facts.is_valid or not has_lossless_settings(master):
-        return ""
+        return NO_ADVICE
     replica = stopped[0]
     if has_unreadable_relay_log(replica):
         need, fix = (
             "is refused until that relay log is replaced",
-            f"run `orchestray -c rejoin -i {replica.key}`",
+            Prose("run ", Command("rejoin", replica.key)),
         )
     else:
-        fix = f"run `orchestray -c start-replica -i {replica.key}`"
+        fix = Prose("run ", Command("start-replica", replica.key))
         need = "has to apply that relay log first, and starts the thread only if no other replica is eligible"
         if replica.last_sql_errno:
-            need, fix = "is refused until that thread runs", f"fix error {replica.last_sql_errno} and {fix}"
+            need, fix = (
+                "is refused until that thread runs",
+                Prose(f"fix error {replica.last_sql_errno} and ", fix),
+            )
     if len(stopped) < master.required_ack_count:  # every commit is also on a replica that applies it
         need = "may leave too few replicas to acknowledge"
-    text = (
-        f"the commits of {master.key} depend on {replica.key}, which stores them in its relay log although "
-        f"its SQL thread is stopped; the next failover {need}: {fix}, or add a replica"
+    text = Advice(
+        f"the commits of {master.key} depend on {replica.key}, which stores them in its relay log "
+        f"although its SQL thread is stopped; the next failover {need}",
+        fix,
+        ", or add a replica",
     )
-    return "; ".join(filter(None, (text, relay_log_caution(replica))))
+    return merged((text, Advice("", relay_log_caution(replica))))
 
 
 def _max_connected_clients(facts: Facts) -> int:
@@ -161,54 +171,64 @@ def _max_connected_clients(facts: Facts) -> int:
     return max(0, facts.instance.semi_sync_master_clients - stale)
 
 
-def unprotected_master_warning(master: Instance) -> str:
+def unprotected_master_warning(master: Instance) -> Advice:
     if not is_unprotected(master):
-        return ""
-    return (
-        f"{master.key} is unprotected: it confirms commits that may not have reached any replica, so "
-        "automatic failover is off until a replica has caught up; start, fix or rebuild a replica"
+        return NO_ADVICE
+    return Advice(
+        f"{master.key} is unprotected: it confirms commits that may not have reached any replica, "
+        "so automatic failover is off until a replica has caught up",
+        "start, fix or rebuild a replica",
     )
 
 
-def unmet_policy_warning(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
-    """Explain why the durability policy is not met and how to fix it. Return "" if it is met."""
+def unmet_policy_warning(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> Advice:
+    """Explain why the durability policy is not met and how to fix it. It is empty if it is met."""
     if master.is_group_member:
         kind = "a Galera node" if master.is_galera_node else "a Group Replication member"
-        why = f"it is {kind}; set the policy to unmanaged for this cluster"
+        why = Advice(f"it is {kind}", "set the policy to unmanaged for this cluster")
     else:
         why = _why_impossible(master, replicas, policy) or _why_pending(master, replicas, policy)
-    return f"DurabilityPolicy {policy.name} is not met for {master.key}: {why}" if why else ""
+    cause = joined((f"DurabilityPolicy {policy.name} is not met for {master.key}", why.cause), ": ")
+    return why and Advice(cause, why.fix)
 
 
-def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
+def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> Advice:
     if master.has_innodb_binlog:
-        return "binlog_storage_engine = innodb has no lossless semi-sync; remove that option or the policy"
+        return Advice(
+            "binlog_storage_engine = innodb has no lossless semi-sync", "remove that option or the policy"
+        )
     if not master.semi_sync_available:
-        return "it lacks the semi-sync plugins; load the source and the replica plugin on every server"
+        return Advice(
+            "it lacks the semi-sync plugins", "load the source and the replica plugin on every server"
+        )
     eligible = [replica for replica in replicas if not why_cannot_acknowledge(replica, master, policy)]
     if not eligible:
         reasons = ", ".join(
             f"{replica.key} {why_cannot_acknowledge(replica, master, policy)}" for replica in replicas
         )
-        return f"no replica is eligible for semi-sync ({reasons or 'it has no replicas'}); add or fix one"
-    if policy.is_cross_zone and not master.data_center:
-        return "its data center is unknown; set DataCenterPattern or DetectDataCenterQuery"
-    if policy.is_cross_zone and not any(is_remote(replica, master) for replica in eligible):
-        return (
-            f"no replica outside data center {master.data_center} is eligible for semi-sync; add one, or set "
-            "the policy to lossless"
+        return Advice(
+            f"no replica is eligible for semi-sync ({reasons or 'it has no replicas'})", "add or fix one"
         )
-    return ""
+    if policy.is_cross_zone and not master.data_center:
+        return Advice("its data center is unknown", "set DataCenterPattern or DetectDataCenterQuery")
+    if policy.is_cross_zone and not any(is_remote(replica, master) for replica in eligible):
+        return Advice(
+            f"no replica outside data center {master.data_center} is eligible for semi-sync",
+            "add one, or set the policy to lossless",
+        )
+    return NO_ADVICE
 
 
-def _why_pending(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
+def _why_pending(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> Advice:
     record = master.durability
     if is_unprotected(master):
-        return ""  # reported separately, by `unprotected`
+        return NO_ADVICE  # reported separately, by `unprotected`
     if not record.is_protected:  # after a takeover, only the record follows some seconds later
-        return "" if has_lossless_settings(master) and master.semi_sync_master_status else POLICY_PENDING
-    if record.full_count:
         return (
+            NO_ADVICE if has_lossless_settings(master) and master.semi_sync_master_status else POLICY_PENDING
+        )
+    if record.full_count:
+        return Advice(
             f"its wait count is {record.wait_count} until {record.full_count} replicas can acknowledge again"
         )
     suitable = [replica for replica in replicas if not why_cannot_acknowledge(replica, master, policy)]
@@ -219,5 +239,5 @@ def _why_pending(master: Instance, replicas: Sequence[Instance], policy: Durabil
             "is in the master's data center" if is_local else why_cannot_acknowledge(replica, master, policy)
         )
         if why and replica.is_last_check_valid and replica.semi_sync_replica_status:
-            return f"{replica.key} {why}, and acknowledges until a suitable replica replaces it"
-    return ""
+            return Advice(f"{replica.key} {why}, and acknowledges until a suitable replica replaces it")
+    return NO_ADVICE

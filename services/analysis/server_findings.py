@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from services.analysis.codes import AnalysisCode
-from services.analysis.finding import Finding, from_message
-from services.analysis.gaps import writable_replica_warning
+from services.analysis.external_sources import filter_advice
+from services.analysis.finding import Finding, finding_of
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.replication_errors import (
     applier_error,
     means_different_data,
     receiver_error,
 )
+from services.model.advice import NO_ADVICE, Advice, Command, Prose, joined
 from services.model.channel import LOGIN_ERRNOS, OFFLINE_ERRNOS, Channel, ThreadState
 from services.model.commit_wait import DISK_FULL
 from services.model.gtid_text import format_gtids, parse_gtids
@@ -32,16 +33,23 @@ __all__ = [
     "replication_findings",
     "unreachable_finding",
     "unverified_tables_finding",
+    "writable_replica_warning",
 ]
 
 _Code = AnalysisCode
 _CHECK_FAILURES = {
     CheckOutcome.DENIED: (
         "refuses orchestray's login",
-        "correct the account there, or MySQLTopologyPassword",
+        "check MySQLTopologyUser and MySQLTopologyPassword, or create the account (docs/start/servers.md)",
     ),
-    CheckOutcome.NOT_MYSQL: ("is not a MySQL server", "correct its report_port"),
-    CheckOutcome.UNRESOLVED: ("has a name that does not resolve", "correct DNS, or its report_host"),
+    CheckOutcome.NOT_MYSQL: (
+        "is not a MySQL server",
+        "correct the port in DiscoverySeeds, or its report_port",
+    ),
+    CheckOutcome.UNRESOLVED: (
+        "has a name that does not resolve",
+        "correct DiscoverySeeds, DNS, or its report_host",
+    ),
 }
 _DETAIL_CHARACTERS = 600
 
@@ -70,7 +78,7 @@ def unreachable_finding(server: Instance) -> Finding:
         return _disk_full_finding(server)
     label, reason, fix = failed_check(server)
     if not server.last_check_outcome.has_replied:
-        fix += f"; if it is gone for good, run `orchestray -c forget -i {server.key}`"
+        fix += Prose("; if it is gone for good, run ", Command("forget", server.key))
     return Finding(_Code.REPLICA_DOWN, server.key, reason, fix, server.last_check_error, label)
 
 
@@ -82,8 +90,8 @@ def replication_findings(server: Instance, topology: Topology, policy: AnalysisP
             if found := _thread_finding(server, channel, topology):
                 yield found
     if server.replication_group_name and (state := server.replication_group_member_state) != "ONLINE":
-        text = f"{key} is {state.lower() or 'not online'} in its group"
-        yield from_message(_Code.GROUP_MEMBER_OFFLINE, key, text, label=f"group member, {state.lower()}")
+        text = Advice(f"{key} is {state.lower() or 'not online'} in its group")
+        yield finding_of(_Code.GROUP_MEMBER_OFFLINE, key, text, label=f"group member, {state.lower()}")
     if (lag := server.effective_lag or 0) > policy.reasonable_replication_lag_seconds:
         beyond = ", beyond its configured delay" if server.sql_delay_seconds else ""
         fix = "look for a long transaction, a lock (SHOW PROCESSLIST) or a slow disk there"
@@ -92,22 +100,47 @@ def replication_findings(server: Instance, topology: Topology, policy: AnalysisP
         )
     if server.is_retired and server.is_replica:
         reason = f"{key} was retired, but replicates again and may acknowledge commits"
-        untag = f"`orchestray -c untag -i {key} --tag {RETIRED}`"
-        fix = f"run `orchestray -c retire -i {key}`; or, to keep it, run {untag}"
+        untag = Command("untag", key, f"--tag {RETIRED}")
+        fix = Prose("run ", Command("retire", key), "; or, to keep it, run ", untag)
         yield Finding(_Code.RETIRED_REPLICA, key, reason, fix, label="retired, but replicates")
     if text := writable_replica_warning(server, topology):
-        yield from_message(_Code.WRITABLE_REPLICA, key, text, label="writable replica")
+        yield finding_of(_Code.WRITABLE_REPLICA, key, text, label="writable replica")
+
+
+def writable_replica_warning(instance: Instance, topology: Topology) -> Advice:
+    """Warn about a writable replica, such as a restarted former master."""
+    is_ordinary = instance.is_replica and not instance.is_co_master and not instance.is_group_member
+    if instance.read_only or not is_ordinary or not instance.is_last_check_valid:
+        return NO_ADVICE
+    if instance.master_key.is_detached and instance.cluster_record.master == instance.key:
+        return (  # setting it read-only would stop the cluster's writes
+            Advice(
+                f"{instance.key} is the master, but has a detached channel from its time as a replica",
+                "remove it with ",
+                Command("reset-replica", instance.key),
+            )
+        )
+    return (
+        Advice(
+            f"{instance.key} is a replica and is writable",
+            "set it read-only (",
+            Command("set-read-only", instance.key),
+            "), and put read_only = ON in its option file",
+        )
+    ).also(Prose("; but ", filter_advice(instance)) if topology.replicas_of(instance.key) else "")
 
 
 def _thread_finding(server: Instance, channel: Instance | Channel, topology: Topology) -> Finding | None:
-    key, start = server.key, f"`orchestray -c start-replica -i {server.key}`"
+    key, start = server.key, Command("start-replica", server.key)
     if channel.waits_for_disk_space:
         return _disk_full_finding(server)
     if channel.applier_state is not ThreadState.RUNNING and (why := applier_error(channel)):
-        fix = f"{rebuild_advice(server)}; or make the data in the error match its source's, and run {start}"
+        fix = Prose(
+            rebuild_advice(server), "; or make the data in the error match its source's, and run ", start
+        )
         if not means_different_data(channel):
-            fix = f"correct the cause and run {start}; or else {rebuild_advice(server)}"
-        fix = "; ".join(filter(None, (fix, relay_log_caution(server))))
+            fix = Prose("correct the cause and run ", start, "; or else ", rebuild_advice(server))
+        fix = joined((fix, relay_log_caution(server)))
         detail = f"error {channel.last_sql_errno}: {channel.last_sql_error[:_DETAIL_CHARACTERS]}"
         reason = f"the SQL thread of {key} has failed: {why}"
         return Finding(_Code.REPLICA_FAILED, key, reason, fix, detail, f"stopped: {why}")
@@ -115,15 +148,17 @@ def _thread_finding(server: Instance, channel: Instance | Channel, topology: Top
 
 
 def _idle_thread_finding(server: Instance, channel: Instance | Channel) -> Finding | None:
-    key, start = server.key, f"`orchestray -c start-replica -i {server.key}`"
+    key, start = server.key, Command("start-replica", server.key)
     if channel.receiver_state is not ThreadState.RUNNING and (why := receiver_error(channel)):
         return _receiver_finding(server, channel, why)
     threads = {"IO": channel.receiver_state, "SQL": channel.applier_state}
     if stopped := [name for name, state in threads.items() if state is ThreadState.STOPPED]:
         what = f"the {stopped[0]} thread of" if len(stopped) == 1 else "replication on"
         if channel.master_key.is_detached:
-            start = f"`orchestray -c reattach-replica -i {key}`"
-        return Finding(_Code.REPLICA_STOPPED, key, f"{what} {key} was stopped", f"run {start}", "", "stopped")
+            start = Command("reattach-replica", key)
+        return Finding(
+            _Code.REPLICA_STOPPED, key, f"{what} {key} was stopped", Prose("run ", start), "", "stopped"
+        )
     if channel.receiver_state is ThreadState.OTHER:
         return _receiver_finding(server, channel, "it is still connecting")
     return None
@@ -152,7 +187,7 @@ def _receiver_finding(server: Instance, channel: Instance | Channel, why: str) -
     elif errno in OFFLINE_ERRNOS:
         first, why = f"turn offline_mode off on {source}", "the source is in offline_mode"
     detail = f"error {errno}: {channel.last_io_error}" if channel.last_io_error else ""
-    fix = f"{first}, then run `orchestray -c {command} -i {key}`"
+    fix = Prose(f"{first}, then run ", Command(command, key))
     reason = f"{key} cannot replicate from {source}: {why}"
     return Finding(_Code.REPLICA_FAILED, key, reason, fix, detail, f"IO thread: {why}")
 
@@ -164,20 +199,20 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
         gtids = parse_gtids(errant, mariadb=server.is_mariadb)
         # A MariaDB GTID state shows only the last transaction of each server.
         amount = "errant transactions" if server.is_mariadb else pluralize(gtids.count, "errant transaction")
-        fix = (
-            f"read them with mysqlbinlog in the files that `orchestray -c locate-gtid-errant -i {key}` "
-            f"names, save what you need, and {rebuild_advice(server)}"
+        fix = Prose(
+            "read them with mysqlbinlog in the files that ",
+            Command("locate-gtid-errant", key),
+            " names, save what you need, and ",
+            rebuild_advice(server),
         )
         if not server.is_mariadb and server.replication_running:
-            fix += (
-                f"; or, only if they changed no data, run `orchestray -c gtid-errant-inject-empty -i {key}`"
-            )
+            fix += Prose("; or, only if they changed no data, run ", Command("gtid-errant-inject-empty", key))
         yield Finding(_Code.ERRANT_GTID, key, f"{key} has {amount}", fix, format_gtids(gtids), amount)
     if server.has_skipped_transaction:
-        untag = f"`orchestray -c untag -i {key} --tag {SKIPPED_TRANSACTION}`"
-        fix = f"once you have compared the data and removed any difference, run {untag}"
+        untag = Command("untag", key, f"--tag {SKIPPED_TRANSACTION}")
+        fix = Prose("once you have compared the data and removed any difference, run ", untag)
         if master is None or master.key != key:
-            fix = f"{rebuild_advice(server)}; or, {fix}"
+            fix = Prose(rebuild_advice(server), "; or, ", fix)
         reason = f"{key} has skipped a transaction, so its data may differ from that of the other servers"
         yield Finding(_Code.REPLICA_DIFFERS, key, reason, fix, label="skipped a transaction")
 
@@ -189,18 +224,18 @@ def unverified_tables_finding(server: Instance, *, can_copy: bool) -> Finding:
         f"{key} crashed as the master, and may have kept half a statement in non-transactional tables "
         f"({server.unverified_tables}), so their rows may differ from those of the other servers"
     )
-    fix = (
-        "run CHECK TABLE there, and compare CHECKSUM TABLE … EXTENDED on all servers while those tables are "
-        "idle, or use pt-table-checksum; if one differs, stop its writes, dump it from another server "
-        f"{options}and load it on the master; then run "
-        f"`orchestray -c untag -i {key} -t {UNVERIFIED_TABLES}`"
+    fix = Prose(
+        "run CHECK TABLE there, and compare CHECKSUM TABLE … EXTENDED on all servers while those "
+        "tables are idle, or use pt-table-checksum; if one differs, stop its writes, dump it from "
+        f"another server {options}and load it on the master; then run ",
+        Command("untag", key, f"-t {UNVERIFIED_TABLES}"),
     )
     if can_copy:
-        fix = f"{rebuild_advice(server)}; or {fix}"
+        fix = Prose(rebuild_advice(server), "; or ", fix)
     return Finding(_Code.UNVERIFIED_TABLES, key, reason, fix, label="tables may differ")
 
 
 def exposure_finding(server: Instance) -> Finding:
     reason = "; ".join(exposure.reason for exposure in server.exposures)
-    fix = "; ".join(exposure.remedy for exposure in server.exposures)
+    fix = joined(exposure.remedy for exposure in server.exposures)
     return Finding(_Code.EXPOSED_READERS, server.key, reason, fix, label="readers need a new snapshot")

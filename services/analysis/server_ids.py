@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from services.analysis.facts import Facts
+from services.model.advice import NO_ADVICE, Advice
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list, pluralize
 
@@ -13,7 +14,7 @@ __all__ = ["duplicate_server_id_warning"]
 _FIX = "give each a unique server_id with SET GLOBAL and in its option file, then restart its replication"
 
 
-def duplicate_server_id_warning(facts: Facts) -> str:
+def duplicate_server_id_warning(facts: Facts) -> Advice:
     source, by_id = facts.instance, defaultdict[int, list[InstanceKey]](list)
     for replica in facts.replicas:
         if replica.is_last_check_valid and replica.server_id and not replica.is_galera_node:
@@ -21,12 +22,13 @@ def duplicate_server_id_warning(facts: Facts) -> str:
     if shared := [
         f"{name_list(keys)} share server_id {number}" for number, keys in by_id.items() if keys[1:]
     ]:
-        return f"{'; '.join(shared)}, so a failover to one of them loses the others: {_FIX}"
+        return Advice(f"{'; '.join(shared)}, so a failover to one of them loses the others", _FIX)
     known = len(source.registered_replicas) + source.unlisted_replicas <= facts.count_replicas
     if known or not source.unlisted_replicas or source.is_unlisted_new or not facts.is_valid:
-        return ""
-    return (
-        f"SHOW REPLICAS on {source.key} omits {pluralize(source.unlisted_replicas, 'connected replica')}, "
-        f"which a failover would leave behind. If it lasts, replicas share a server_id: {_FIX}. "
-        "If it is a binary log reader, such as mysqlbinlog, give it an account of its own instead"
+        return NO_ADVICE
+    return Advice(
+        f"SHOW REPLICAS on {source.key} omits "
+        f"{pluralize(source.unlisted_replicas, 'connected replica')}, which a failover would leave "
+        "behind. If it lasts, replicas share a server_id",
+        f"{_FIX}. If it is a binary log reader, such as mysqlbinlog, give it an account of its own instead",
     )

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from services.analysis.codes import AnalysisCode
 from services.analysis.facts import Facts
+from services.analysis.finding import Finding, finding_of
 from services.analysis.lone_dead_masters import continuation_advice
 from services.analysis.restored_masters import check_write_gate
 from services.cluster_record.lost_data import (
@@ -14,6 +18,7 @@ from services.cluster_record.lost_data import (
 )
 from services.cluster_record.reused_gtids import why_cannot_catch_up
 from services.cluster_record.write_gate import WriteReason
+from services.model.advice import NO_ADVICE, Advice, Command, Prose, merged
 from services.model.binlog_gap import without_unlogged_history
 from services.model.channel import LOGIN_ERRNOS
 from services.model.durability_policy import DurabilityPolicy, is_pending_writable
@@ -43,11 +48,11 @@ from services.model.topology.tree import Topology
 
 __all__ = [
     "broken_replicas_advice",
-    "detached_member_advice",
-    "detached_members_warning",
+    "detached_member_finding",
     "former_master_warning",
     "lost_replica_warning",
     "master_of",
+    "missed_member_findings",
     "rebuild_prerequisite",
     "rejoin_or_rebuild",
 ]
@@ -64,19 +69,20 @@ def master_of(server: Instance, topology: Topology) -> Instance | None:
     return topology.instances.get(cluster.master_key) if cluster is not None else None
 
 
-def former_master_warning(server: Instance) -> str:
-    return (
-        f"the old master {server.key} is down, so its cluster has one replica fewer: start it, and it "
-        f"will be set read-only; if it is gone for good, run `orchestray -c forget -i {server.key}`"
+def former_master_warning(server: Instance) -> Advice:
+    return Advice(
+        f"the old master {server.key} is down, so its cluster has one replica fewer",
+        "start it, and it will be set read-only; if it is gone for good, run ",
+        Command("forget", server.key),
     )
 
 
-def lost_replica_warning(server: Instance, topology: Topology) -> str:
+def lost_replica_warning(server: Instance, topology: Topology) -> Advice:
     """Warn about a server whose replication was broken by a failover, by its source or by a rebuild."""
     if unfinished := _failed_rebuild_warning(server, topology):
         return unfinished
     if not server.is_last_check_valid or not server.is_replica:
-        return ""
+        return NO_ADVICE
     if server.replication_running:
         return _skipped_transactions_warning(server, topology)
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
@@ -84,18 +90,17 @@ def lost_replica_warning(server: Instance, topology: Topology) -> str:
         return _not_started_warning(server, topology)
     master = master_of(server, topology)
     if purged := purged_logs_advice(server, topology.instances.get(server.master_key)):
-        return purged + (rebuild_prerequisite(server, master, topology) if master is not None else "")
+        return purged.also(rebuild_prerequisite(server, master, topology) if master is not None else "")
     if master is None or master.key == server.key or _may_be_replaced(master, topology):
-        advice = ""
+        advice = NO_ADVICE
     else:
         advice = rejoin_or_rebuild(server, master, topology)
     lost = f"{server.key} was lost in a failover and serves stale data"
-    return (
-        f"{lost}; {advice or 'it can rejoin once its cluster has a writable master'}" if is_lost else advice
-    )
+    later = Advice("", "it can rejoin once its cluster has a writable master")
+    return (advice or later).after(lost) if is_lost else advice
 
 
-def _not_started_warning(replica: Instance, topology: Topology) -> str:
+def _not_started_warning(replica: Instance, topology: Topology) -> Advice:
     """Warn about a replica of a managed cluster whose replication did not start, or was not restarted.
 
     A crash during a failover can leave it so. If a DBA had downtimed it, nothing else marks it as lost.
@@ -105,44 +110,48 @@ def _not_started_warning(replica: Instance, topology: Topology) -> str:
     is_unintended = not replica.master_server_id or _has_applier_failed(replica)
     master = master_of(replica, topology) if is_stopped and is_unintended else None
     if master is None or master.key != replica.master_key or not replica.read_only:
-        return ""
+        return NO_ADVICE
     if master.durability.protection is Protection.UNRECORDED or _may_be_replaced(master, topology):
-        return ""
+        return NO_ADVICE
     if replica.master_server_id:
-        return (
-            f"replication is stopped on {replica.key}: fix the error of its SQL thread, then run "
-            f"`orchestray -c start-replica -i {replica.key}`"
+        return Advice(
+            f"replication is stopped on {replica.key}",
+            "fix the error of its SQL thread, then run ",
+            Command("start-replica", replica.key),
         )
-    return f"replication has not started on {replica.key}; {rejoin_or_rebuild(replica, master, topology)}"
+    return rejoin_or_rebuild(replica, master, topology).after(f"replication has not started on {replica.key}")
 
 
-def _skipped_transactions_warning(replica: Instance, topology: Topology) -> str:
+def _skipped_transactions_warning(replica: Instance, topology: Topology) -> Advice:
     master = master_of(replica, topology)
     # A writable one may have been the master at its last poll. It is reported for being writable instead.
     skipped = skipped_transactions(replica, master) if master is not None and replica.read_only else ""
     if master is None or not skipped or _may_be_replaced(master, topology):
-        return ""
+        return NO_ADVICE
     # Loading a dump writes GTIDs that look like the start of the server's earlier history.
     dump = "if it was loaded from a later dump, run RESET MASTER there; otherwise " * replica.is_mariadb
-    return (
-        f"{replica.key} lacks {skipped}, which it skips because they carry its own server_id: "
-        f"{dump}{rebuild_advice(replica)}{rebuild_prerequisite(replica, master, topology)}"
+    return Advice(
+        f"{replica.key} lacks {skipped}, which it skips because they carry its own server_id",
+        dump,
+        rebuild_advice(replica),
+        rebuild_prerequisite(replica, master, topology),
     )
 
 
-def _failed_rebuild_warning(server: Instance, topology: Topology) -> str:
+def _failed_rebuild_warning(server: Instance, topology: Topology) -> Advice:
     """Warn about a server whose rebuild failed. If it is the master, the rebuild cannot be repeated."""
     is_rebuilding = server.is_downtimed and server.downtime_reason == REBUILDING
     if not is_rebuilding and not server.has_incomplete_copy:
-        return ""
+        return NO_ADVICE
     key, master = server.key, master_of(server, topology)
     has_members = topology.replicas_of(key) or len(server.cluster_record.members) > 1
     if master is None or master.key != key or not has_members:
         first = rebuild_prerequisite(server, master, topology) if master and master.key != key else ""
-        return unfinished_rebuild_advice(server) + first if is_rebuilding else ""
-    return (
-        f"the rebuild of {key} did not complete, and it is now the master: once its data is complete, run "
-        + copy_completion_commands(server)
+        return unfinished_rebuild_advice(server).also(first) if is_rebuilding else NO_ADVICE
+    return Advice(
+        f"the rebuild of {key} did not complete, and it is now the master",
+        "once its data is complete, run ",
+        copy_completion_commands(server),
     )
 
 
@@ -160,17 +169,17 @@ def _may_be_replaced(master: Instance, topology: Topology) -> bool:
     )
 
 
-def broken_replicas_advice(facts: Facts, topology: Topology) -> str:
+def broken_replicas_advice(facts: Facts, topology: Topology) -> Advice:
     """Explain how to restart failed or stopped threads if a writable master has no working replica."""
     master = facts.instance
     if facts.count_replicating or not facts.is_valid or master.read_only:
-        return ""
+        return NO_ADVICE
     broken = [
         replica
         for replica in facts.replicas
         if replica.is_last_check_valid and (_has_applier_failed(replica) or _is_left_stopped(replica))
     ]
-    return "; ".join(rejoin_or_rebuild(replica, master, topology) for replica in broken[:_MAX_NAMES])
+    return merged(rejoin_or_rebuild(replica, master, topology) for replica in broken[:_MAX_NAMES])
 
 
 def _is_left_stopped(replica: Instance) -> bool:
@@ -179,17 +188,18 @@ def _is_left_stopped(replica: Instance) -> bool:
     return replica.receiver_state is ThreadState.STOPPED and replica.read_only and not is_explained
 
 
-def detached_members_warning(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> str:
+def missed_member_findings(facts: Facts, topology: Topology, policy: DurabilityPolicy) -> Iterator[Finding]:
     """Explain how former replicas can rejoin a master that has no working replica, or replace a dead one."""
     master = facts.instance
     # A silent master may only be waiting for a replica.
     if master.last_check_outcome in (CheckOutcome.REFUSED, CheckOutcome.UNREACHABLE):
-        return continuation_advice(master, topology)
+        if advice := continuation_advice(master, topology):
+            yield finding_of(AnalysisCode.DETACHED_MEMBER, master.key, advice)
+        return
     if facts.count_replicating or (master.read_only and _may_be_replaced(master, topology)):
-        return ""
+        return
     needs_replica = policy.is_managed or has_lossless_settings(master)
     takes_writes = facts.is_valid and not master.read_only
-    texts = []
     for member in master.cluster_record.members:
         former = topology.instances.get(member.key)
         is_wanted = needs_replica or (takes_writes and not member.has_left)
@@ -199,57 +209,68 @@ def detached_members_warning(facts: Facts, topology: Topology, policy: Durabilit
         if not former.is_last_check_valid or not former.read_only or is_deposed:
             continue
         if not former.is_replica:
-            texts.append(detached_member_advice(former, master, topology))
+            yield detached_member_finding(former, master, topology)
         elif former.is_co_master and not master.read_only and master_of(former, topology) is former:
-            reset = f"`orchestray -c reset-replica -i {former.key}`"
-            texts.append(f"{former.key} is in a read-only ring outside its cluster: break it with {reset}")
-    return "; ".join(texts)
+            reset = Command("reset-replica", former.key)
+            ring = Advice(f"{former.key} is in a read-only ring outside its cluster", "break it with ", reset)
+            yield finding_of(AnalysisCode.DETACHED_MEMBER, former.key, ring)
 
 
-def detached_member_advice(former: Instance, master: Instance, topology: Topology) -> str:
+def detached_member_finding(former: Instance, master: Instance, topology: Topology) -> Finding:
+    advice = _return_advice(former, master, topology).also(
+        "; if it is retired, run ", Command("forget", former.key)
+    )
+    return finding_of(AnalysisCode.DETACHED_MEMBER, former.key, advice, label="has no source")
+
+
+def _return_advice(former: Instance, master: Instance, topology: Topology) -> Advice:
     key, member = former.key, master.cluster_record.member(former.key)
     if former.downtime_reason == REBUILDING:
-        return unfinished_rebuild_advice(former) + rebuild_prerequisite(former, master, topology)
+        return unfinished_rebuild_advice(former).also(rebuild_prerequisite(former, master, topology))
     if member is None or not is_recorded_server(former, member, master.cluster_record):
         rebuild = rebuild_advice(former, master) + rebuild_prerequisite(former, master, topology)
-        return f"the former replica {key} has a new identity; if it is empty, {rebuild}"
-    return f"{key} has no source; {rejoin_or_rebuild(former, master, topology)}"
+        return Advice(f"the former replica {key} has a new identity", "if it is empty, ", rebuild)
+    return rejoin_or_rebuild(former, master, topology).after(f"{key} has no source")
 
 
-def rejoin_or_rebuild(server: Instance, master: Instance, topology: Topology) -> str:
+def rejoin_or_rebuild(server: Instance, master: Instance, topology: Topology) -> Advice:
     key = server.key
     if why := why_not_comparable(server, master):
-        return f"{why}: compare their data, or clone {key} from {master.key}"
+        return Advice(why, f"compare their data, or clone {key} from {master.key}")
     rebuild = rebuild_advice(server) + rebuild_prerequisite(server, master, topology)
     if why := _why_not_rejoin(server, master):
         is_ahead = any(member.key == key for member in replicas_with_lost_data(master.cluster_record)[0])
         choice = f"only if you want to keep the current data of {master.key}, " * is_ahead
-        return f"{why}: {choice}{rebuild}"
-    start = f"`orchestray -c start-replica -i {key}`"
+        return Advice(why, choice, rebuild)
+    start = Command("start-replica", key)
     if _has_applier_failed(server):
         return _failed_applier_advice(server, rebuild)
     if is_refused_by_source(server) and server.cluster_name == master.cluster_name:
         refused = f"{server.master_key} refuses to send its binary log to {key} (error 1236)"
-        return f"{refused}: correct the cause and run {start}, or else {rebuild}"
+        return Advice(refused, "correct the cause and run ", start, ", or else ", rebuild)
     if server.master_key == master.key:
-        fix = f"correct the cause, then run {start}"
+        fix = Prose("correct the cause, then run ", start)
         if server.last_io_errno in LOGIN_ERRNOS:
-            restart = f"`orchestray -c restart-replica -i {key} --force`"
-            fix = f"correct the replication account, or the password in the channel, then run {restart}"
-        return f"{key} does not replicate from {master.key}: {fix}"
-    return f"`orchestray -c rejoin -i {key}` makes it a replica of {master.key} again"
+            restart = Command("restart-replica", key, "--force")
+            fix = Prose("correct the replication account, or the password in the channel, then run ", restart)
+        return Advice(f"{key} does not replicate from {master.key}", fix)
+    return Advice("", Command("rejoin", key), f" makes it a replica of {master.key} again")
 
 
-def _failed_applier_advice(replica: Instance, rebuild: str) -> str:
+def _failed_applier_advice(replica: Instance, rebuild: str) -> Advice:
     key = replica.key
     if has_unreadable_relay_log(replica):
-        return (
-            f"the relay log of {key} is unreadable (error {replica.last_sql_errno}): fetch it again with "
-            f"`orchestray -c rejoin -i {key}`; if the error returns, its source's binary log is damaged, so "
-            f"{rebuild}"
+        return Advice(
+            f"the relay log of {key} is unreadable (error {replica.last_sql_errno})",
+            "fetch it again with ",
+            Command("rejoin", key),
+            "; if the error returns, its source's binary log is damaged, so ",
+            rebuild,
         )
-    start = f"`orchestray -c start-replica -i {key}`"
-    return f"the SQL thread of {key} has failed: correct the cause and run {start}, or else {rebuild}"
+    start = Command("start-replica", key)
+    return Advice(
+        f"the SQL thread of {key} has failed", "correct the cause and run ", start, ", or else ", rebuild
+    )
 
 
 def _why_not_rejoin(server: Instance, master: Instance) -> str:
@@ -279,10 +300,10 @@ def _has_applier_failed(replica: Instance) -> bool:
 def rebuild_prerequisite(server: Instance, master: Instance, topology: Topology) -> str:
     """Return a clause with the command that must precede the rebuild of a server that has replicas."""
     if master.master_key == server.key:
-        command = f"`orchestray -c reset-replica -i {master.key}`"
-        return f", but first stop {master.key} from replicating from it with {command}"
+        command = Command("reset-replica", master.key)
+        return Prose(f", but first stop {master.key} from replicating from it with ", command)
     if server.is_co_master and server.cluster_name != master.cluster_name:
-        return f", but first break its replication ring with `orchestray -c reset-replica -i {server.key}`"
+        return Prose(", but first break its replication ring with ", Command("reset-replica", server.key))
     return _replicas_prerequisite(server, master, topology)
 
 
@@ -293,12 +314,12 @@ def _replicas_prerequisite(server: Instance, master: Instance, topology: Topolog
         if not replica.is_last_check_valid:
             return f", but first start or forget {replica.key}, which replicates from {source.key}"
         if not _why_not_rejoin(replica, master):
-            move = f"`orchestray -c relocate-replicas -i {source.key} -d {master.key}`"
-            return f", but first move the replicas of {source.key} with {move}"
+            move = Command("relocate-replicas", source.key, other=master.key)
+            return Prose(f", but first move the replicas of {source.key} with ", move)
         seen.add(replica.key)
         source = replica
     if source is server:
         return ""
     if source.cluster_id != master.cluster_id:  # a rebuild would copy from the replica's separate cluster
-        return f", but first detach its replica {source.key}: `orchestray -c reset-replica -i {source.key}`"
-    return f", but first rebuild its replica {source.key}: {rebuild_command(source)}"
+        return Prose(f", but first detach its replica {source.key}: ", Command("reset-replica", source.key))
+    return Prose(f", but first rebuild its replica {source.key}: ", rebuild_command(source))

@@ -2,50 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from services.analysis.codes import AnalysisCode
 from services.analysis.facts import Facts
+from services.analysis.finding import Finding
+from services.model.keys import InstanceKey
 from services.model.topology.ancestry import was_never_polled
 
-__all__ = ["ADVICE", "STRUCTURE_PROBLEMS", "advice_for", "lacks_gtid", "structure_problems_of"]
+__all__ = ["STRUCTURE_PROBLEMS", "lacks_gtid", "structure_findings", "structure_problems_of"]
 
-_BINLOG_FORMAT_ADVICE = (
-    "the replicas of {key} differ in binlog_format, so some cannot replicate from others after a failover: "
-    "run SET GLOBAL binlog_format = 'ROW' on each, and put it in the option files"
+_FORMATS = (
+    "the replicas of {} differ in binlog_format, so some cannot replicate from others after a failover",
+    "run SET GLOBAL binlog_format = 'ROW' on each, and put it in the option files",
 )
-ADVICE = {
+_ADVICE = {
     AnalysisCode.NO_LOGGING_REPLICAS: (
-        "no replica of {key} writes replicated transactions to a binary log, so none can be the source "
-        "of the others: set log_bin and log_slave_updates in their option files, and restart them"
+        "no replica of {} writes replicated transactions to a binary log, so none can be the source "
+        "of the others",
+        "set log_bin and log_slave_updates in their option files, and restart them",
     ),
-    AnalysisCode.NO_FAILOVER_SUPPORT: (
-        "not all replicas of {key} are known to use GTID, so a failover can lose some: run "
-        "`orchestray -c enable-gtid -i REPLICA` for each"
-    ),
-    AnalysisCode.STATEMENT_AND_MIXED_LOGGING_REPLICAS: _BINLOG_FORMAT_ADVICE,
-    AnalysisCode.STATEMENT_AND_ROW_LOGGING_REPLICAS: _BINLOG_FORMAT_ADVICE,
-    AnalysisCode.MIXED_AND_ROW_LOGGING_REPLICAS: _BINLOG_FORMAT_ADVICE,
+    AnalysisCode.STATEMENT_AND_MIXED_LOGGING_REPLICAS: _FORMATS,
+    AnalysisCode.STATEMENT_AND_ROW_LOGGING_REPLICAS: _FORMATS,
+    AnalysisCode.MIXED_AND_ROW_LOGGING_REPLICAS: _FORMATS,
     AnalysisCode.MULTIPLE_MAJOR_VERSIONS_LOGGING_REPLICAS: (
-        "the replicas of {key} run different major versions, so a newer one is promoted only as a last "
-        "resort: finish the upgrade"
+        "the replicas of {} run different major versions, so a newer one is promoted only as a last resort",
+        "finish the upgrade",
     ),
     AnalysisCode.DIFFERENT_GTID_MODES: (
-        "{key} and its replicas differ in gtid_mode: set it to ON everywhere (docs/reference/versions.md)"
-    ),
-    AnalysisCode.ERRANT_GTID: (
-        "a replica of {key} has errant transactions, which limit its promotion: check them with "
-        "`orchestray -c locate-gtid-errant -i {errant}`; only if they changed no data, run "
-        "`orchestray -c gtid-errant-inject-empty -i {errant}`"
-    ),
-    AnalysisCode.NO_WRITEABLE_MASTER: (
-        "{key} was replaced as the master and must stay read-only: run `orchestray -c rejoin -i {key}`"
-    ),
-    AnalysisCode.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS: (
-        "{key} has too few semi-sync replicas and commits without them: run "
-        "`orchestray -c enable-semi-sync-replica -i REPLICA`"
+        "{} and its replicas differ in gtid_mode",
+        "set it to ON everywhere (docs/reference/versions.md)",
     ),
 }
+"""The cause and the fix of the warnings that are findings as they stand. The others have more exact rules."""
 
 
 def lacks_gtid(facts: Facts) -> bool:
@@ -102,6 +91,6 @@ def structure_problems_of(facts: Facts) -> tuple[AnalysisCode, ...]:
     return tuple(code for code, condition in STRUCTURE_PROBLEMS if condition(facts))
 
 
-def advice_for(code: AnalysisCode, facts: Facts) -> str:
-    errant = next((str(replica.key) for replica in facts.replicas if replica.gtid_errant), "REPLICA")
-    return ADVICE[code].format(key=facts.instance.key, errant=errant)
+def structure_findings(codes: Iterable[AnalysisCode], key: InstanceKey) -> list[Finding]:
+    rows = ((code, *_ADVICE[code]) for code in codes if code in _ADVICE)
+    return [Finding(code, key, cause.format(key), fix) for code, cause, fix in rows]

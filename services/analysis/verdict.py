@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from services.analysis.catalog import CATALOG, Consequence, Severity
 from services.analysis.codes import AnalysisCode
 from services.analysis.families import Family, is_newcomer
-from services.analysis.finding import Finding, from_message, split_message
+from services.analysis.finding import Finding, finding_of
 from services.analysis.master_findings import detached_findings, writer_findings
 from services.analysis.outlook_findings import NO_PROSPECT, Prospect, held_back_findings, successor_findings
 from services.analysis.planned_work import NO_WORK, PlannedWork
@@ -28,6 +28,7 @@ from services.analysis.server_findings import (
     unreachable_finding,
     unverified_tables_finding,
 )
+from services.model.advice import NO_ADVICE, Advice, joined, merged
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
@@ -38,14 +39,11 @@ __all__ = ["Verdict", "judge"]
 
 _Code = AnalysisCode
 _ORDER = {code: number for number, code in enumerate(CATALOG)}
-_REPLACED = frozenset(
-    {
-        _Code.ERRANT_GTID, _Code.WRITABLE_REPLICA, _Code.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER,
-        _Code.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS, _Code.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS,
-    }
+_ONLY_TRIGGERS = (
+    _Code.NO_PROBLEM, _Code.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER,
+    _Code.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS,
 )  # fmt: skip
-"""The codes of entries for which another rule is more exact, or names the server that is affected."""
-_ABOUT_DETACHED = frozenset({_Code.SECOND_WRITER, _Code.DETACHED_MEMBER})
+"""These codes of orchestrator's table only ask for another poll. They have no cause or fix of their own."""
 _EXPLAINS = {
     _Code.REPLICA_FAILED: (_Code.LOST_REPLICA,),
     _Code.REPLICA_STOPPED: (_Code.LOST_REPLICA, _Code.DEPOSED_MASTER),
@@ -84,7 +82,11 @@ def judge(
     servers = family.servers(topology)
     master = topology.instances.get(family.cluster.master_key)
     found = [
-        *_entry_findings(family, servers, entries, prospect),
+        *(
+            finding
+            for finding in _entry_findings(family, servers, entries, prospect)
+            if finding.code is not _Code.WRITABLE_REPLICA or not policy.ignores_problems(finding.server)
+        ),
         *_server_findings(family, master, servers, topology, policy),
     ]
     if master is not None and master.last_check_outcome is not CheckOutcome.UNKNOWN:
@@ -113,33 +115,17 @@ def _entry_findings(
     prospect: Prospect,
 ) -> Iterator[Finding]:
     cluster = family.cluster
-    for server in servers:
+    for server in () if cluster.is_fragment else servers:
         if (entry := entries.get(server.key)) is None:
             continue
-        advice = dict(entry.advice)
-        if server.cluster_name != cluster.name or cluster.is_fragment:
-            # Outside the master's tree, a root only looks like a master.
-            if _Code.LOST_REPLICA in advice and not cluster.is_fragment:
-                yield from_message(_Code.LOST_REPLICA, server.key, advice[_Code.LOST_REPLICA])
+        if server.cluster_name != cluster.name:  # outside the master's tree, a root only looks like a master
+            yield from (finding for finding in entry.findings if finding.code is _Code.LOST_REPLICA)
             continue
-        if entry.analysis not in (_Code.NO_PROBLEM, *_REPLACED, *entry.structure_analysis):
+        if entry.analysis not in (*_ONLY_TRIGGERS, *entry.structure_analysis):
             yield _failure_finding(
                 server, entry, prospect if server.key == cluster.master_key else NO_PROSPECT
             )
-        for code in entry.structure_analysis:
-            # The detached server that such a warning names has a finding of its own.
-            is_covered = code in _ABOUT_DETACHED and family.detached and server.is_last_check_valid
-            if code not in _REPLACED and not is_covered and _is_observed(code, entry):
-                yield from_message(code, server.key, advice.get(code) or entry.remedy)
-
-
-def _is_observed(code: AnalysisCode, entry: ReplicationAnalysis) -> bool:
-    """Return False for the warnings that orchestrator's rules derive from servers that cannot be polled."""
-    if code is _Code.NO_FAILOVER_SUPPORT:
-        return entry.count_valid_replicas > 0
-    if code is _Code.NO_WRITEABLE_MASTER:  # without advice, it is left to the rules for the writer
-        return entry.last_check_valid and bool(entry.remedy or code in dict(entry.advice))
-    return True
+        yield from entry.findings
 
 
 def _failure_finding(server: Instance, entry: ReplicationAnalysis, prospect: Prospect) -> Finding:
@@ -148,25 +134,21 @@ def _failure_finding(server: Instance, entry: ReplicationAnalysis, prospect: Pro
     if not server.is_last_check_valid and entry.analysis is not _Code.MASTER_WITH_STUCK_COMMITS:
         label, reason, _ = failed_check(server)
     is_dead = CATALOG[entry.analysis].consequence is Consequence.NO_MASTER
-    obstacles = entry.obstacles or (_predicted_obstacles(prospect) if is_dead else ())
-    causes, fixes = zip(*map(split_message, ("", *obstacles)), strict=True)
-    if why := "; ".join(filter(None, causes)):
-        reason = f"{reason}, and is not recovered: {why}"
-    notes = list(map(split_message, entry.evidence))
+    why = merged(entry.obstacles) or (_predicted_obstacle(prospect) if is_dead else NO_ADVICE)
+    if why.cause:
+        reason = f"{reason}, and is not recovered: {why.cause}"
     is_about_replicas = CATALOG[entry.analysis].consequence is Consequence.FAILOVER
-    remedies = (*fixes, *(fix for _, fix in notes), "" if is_about_replicas else entry.remedy)
-    general = from_message(entry.analysis, server.key, "")
-    remedy = "; ".join(dict.fromkeys(filter(None, remedies))) or general.remedy
-    detail = "; ".join(filter(None, (cause for cause, _ in notes)))
-    return replace(general, reason=reason, remedy=remedy, detail=detail, label=label)
+    notes = merged((*entry.evidence, NO_ADVICE if is_about_replicas else entry.remedy))
+    advice = Advice(reason, joined((why.fix, notes.fix)))
+    return finding_of(entry.analysis, server.key, advice, detail=notes.cause, label=label)
 
 
-def _predicted_obstacles(prospect: Prospect) -> tuple[str, ...]:
+def _predicted_obstacle(prospect: Prospect) -> Advice:
     """Return why a dead master is not replaced. Only the leader knows what the real attempt found."""
     if prospect.holdups:
-        return (": ".join(filter(None, (prospect.holdups[0].text, prospect.holdups[0].fix))),)
+        return Advice(prospect.holdups[0].text, prospect.holdups[0].fix)
     refusal = prospect.decided
-    return ("; ".join(filter(None, (refusal.reason, refusal.way))),) if isinstance(refusal, Refusal) else ()
+    return Advice(refusal.reason, refusal.way) if isinstance(refusal, Refusal) else NO_ADVICE
 
 
 def _server_findings(
@@ -202,7 +184,8 @@ def _without_redundant(
     for finding in found:
         is_minority = finding.code is _Code.GROUP_QUORUM_LOST and serves  # the majority still commits
         code = _Code.GROUP_MEMBER_OFFLINE if is_minority else finding.code
-        unique.setdefault((code, finding.server), replace(finding, code=code) if is_minority else finding)
+        first = unique.get((code, finding.server), finding)
+        unique[code, finding.server] = replace(first, code=code, label=first.label or finding.label)
     has_no_master = any(finding.consequence is Consequence.NO_MASTER for finding in unique.values())
     is_shut = master is not None and is_offline(master) and (_Code.CLOSED_MASTER, master.key) in unique
     kept = []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from services.analysis import ReplicationAnalysis
+from services.model.advice import Advice, Command, Prose
 from services.model.instance import Instance
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
 from services.model.records.registrations import RecoveriesDisabled
@@ -15,19 +16,12 @@ __all__ = [
     "NOT_READ",
     "OBSERVING",
     "NoRecoveryReason",
-    "ReasonText",
     "blocked_by",
     "downtimed",
     "filter_mismatch_reason",
     "observe_only_reason",
     "recoveries_disabled_reason",
 ]
-
-
-class ReasonText(str):
-    """A reason as a finding lists it among its other obstacles, which are plain text. It keeps its kind."""
-
-    kind: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,16 +37,14 @@ class NoRecoveryReason:
     def __str__(self) -> str:
         return f"{self.text}: {self.fix}" if self.fix else self.text
 
-    def for_finding(self) -> ReasonText:
-        text = ReasonText(self)
-        text.kind = self.kind
-        return text
+    def for_finding(self) -> Advice:
+        return Advice(self.text, self.fix, kind=self.kind)
 
 
 DISABLED = NoRecoveryReason(
     "disabled",
     "recoveries are globally disabled",
-    "enable them with `orchestray -c enable-global-recoveries`",
+    Prose("enable them with ", Command("enable-global-recoveries")),
 )
 OBSERVING = NoRecoveryReason(
     "observe", "ObserveOnly is set", "remove it and restart the node to allow changes"
@@ -72,7 +64,7 @@ def recoveries_disabled_reason(off: RecoveriesDisabled, cluster: Cluster) -> NoR
     return NoRecoveryReason(
         "disabled",
         f"recoveries of cluster {name} are disabled{off.details}",
-        f"enable them with `orchestray -c enable-recoveries -a {name}`",
+        Prose("enable them with ", Command("enable-recoveries", options=f"-a {name}")),
     )
 
 
@@ -102,7 +94,7 @@ def downtimed(
         return NoRecoveryReason(
             "downtime",
             "all its replicas are downtimed",
-            f"end one of the downtimes, or run `orchestray -c recover -i {key}`",
+            Prose("end one of the downtimes, or run ", Command("recover", key)),
         )
     is_master = cluster.id and cluster.master_key == key and not cluster.is_fragment
     if failed.downtime_reason == LOST_IN_RECOVERY and is_master:
@@ -113,7 +105,7 @@ def downtimed(
     return NoRecoveryReason(
         "downtime",
         f"it is downtimed{until}{by}{reason}",
-        f"end it with `orchestray -c end-downtime -i {key}`",
+        Prose("end it with ", Command("end-downtime", key)),
     )
 
 
@@ -130,5 +122,5 @@ def blocked_by(blocking: Recovery, cluster: Cluster) -> NoRecoveryReason:
         "blocked",
         f"{earlier} at {blocking.recovery_end_timestamp}, and {blocked} is blocked until "
         f"{blocking.blocked_until} (RecoveryPeriodBlockSeconds)",
-        f"unblock it now with `orchestray -c ack-cluster-recoveries -a {name} -r REASON`",
+        Prose("unblock it now with ", Command("ack-cluster-recoveries", options=f"-a {name} -r REASON")),
     )

@@ -19,9 +19,9 @@ from services.cluster_record.objections import (
     Condition,
     Objection,
     WriteReason,
-    command_for,
     override_command,
 )
+from services.model.advice import Command, Prose
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on
 from services.model.instance import CheckOutcome, Instance, ThreadState
@@ -69,7 +69,7 @@ def check_other_clusters(
             text = f"{server.key} is a {what} of the cluster in which {other.key} {state}"
             command = override_command(WriteReason.FAILOVER, master)
             yield Objection(
-                Condition.EXCLUSIVITY, text, f"if it belongs to another cluster now, run {command}"
+                Condition.EXCLUSIVITY, text, Prose("if it belongs to another cluster now, run ", command)
             )
 
 
@@ -109,8 +109,12 @@ def _check_writable_replica(
     return Objection(
         Condition.EXCLUSIVITY,
         f"{replica.key} is writable, and may have been promoted by hand",
-        f"if it was not, run {command_for('set-read-only', replica.key)}; "
-        f"if it was, run {_take_over(replica, master)}",
+        Prose(
+            "if it was not, run ",
+            Command("set-read-only", replica.key),
+            "; if it was, run ",
+            _take_over(replica, master),
+        ),
     )
 
 
@@ -199,26 +203,28 @@ def _new_writes_objection(
     successor = root or author
     was_restored = successor.is_last_check_valid and written - transactions_on(successor, master)
     if was_restored or (root is not None and root.is_replica):
-        keep = f"to continue with its data, detach it with {command_for('reset-replica', holder.key)}"
+        keep = Prose("to continue with its data, detach it with ", Command("reset-replica", holder.key))
     elif root is not None:
         keep = _if_promoted(root, master)
     else:
-        keep = f"if it was, run {_take_over(author if author.is_last_check_valid else holder, master)}"
-    discard = f"to continue without those writes, run {override_command(reason, master)}"
-    return Objection(Condition.EXCLUSIVITY, f"{text} may have been promoted by hand", f"{discard}; {keep}")
+        keep = Prose("if it was, run ", _take_over(author if author.is_last_check_valid else holder, master))
+    discard = Prose("to continue without those writes, run ", override_command(reason, master))
+    return Objection(
+        Condition.EXCLUSIVITY, f"{text} may have been promoted by hand", Prose(discard, "; ", keep)
+    )
 
 
-def _take_over(replica: Instance, master: Instance) -> str:
-    return command_for("force-master-takeover", master.key, f"-d {replica.key} --accept-loss")
+def _take_over(replica: Instance, master: Instance) -> Command:
+    return Command("force-master-takeover", master.key, "--accept-loss", replica.key)
 
 
-def _if_promoted(root: Instance, master: Instance) -> str:
-    command = command_for("follow-promotion", master.cluster_record.master, f"-d {root.key}")
-    return f"if it is the master now, run {command}"
+def _if_promoted(root: Instance, master: Instance) -> Prose:
+    command = Command("follow-promotion", master.cluster_record.master, other=root.key)
+    return Prose("if it is the master now, run ", command)
 
 
 def _if_separate(reason: WriteReason, master: Instance) -> str:
-    return f"if it is a separate cluster, run {override_command(reason, master)}"
+    return Prose("if it is a separate cluster, run ", override_command(reason, master))
 
 
 def _is_former_master(server: Instance, master: Instance) -> bool:

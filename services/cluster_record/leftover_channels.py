@@ -8,7 +8,7 @@ master is treated as having no source.
 from __future__ import annotations
 
 from services.cluster_record.lost_data import shares_history
-from services.cluster_record.objections import command_for
+from services.model.advice import NO_ADVICE, Advice, Command
 from services.model.channel import Channel, ThreadState, channel_fields
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
@@ -76,12 +76,14 @@ def without_source(master: Instance) -> Instance:
     return with_fields(master, _NO_SOURCE)
 
 
-def leftover_channel_advice(master: Instance) -> str:
-    """Describe the master's leftover channel and the command that removes it. Return "" if it has none."""
+def leftover_channel_advice(master: Instance) -> Advice:
+    """Describe the master's leftover channel and the command that removes it. It is empty if it has none."""
     if master.leftover_source == NO_KEY:
-        return ""
+        return NO_ADVICE
     state = "stopped" if master.leftover_receiver_state is ThreadState.STOPPED else "running"
-    return (
-        f"the master {master.key} has a leftover, {state} replication channel to {master.leftover_source}, "
-        f"as after a restore: remove it with {command_for('reset-replica', master.key)}"
+    return Advice(
+        f"the master {master.key} has a leftover, {state} replication channel to "
+        f"{master.leftover_source}, as after a restore",
+        "remove it with ",
+        Command("reset-replica", master.key),
     )

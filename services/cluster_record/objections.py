@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from services.model.advice import Command
 from services.model.instance import Instance
-from services.model.keys import InstanceKey
 
-__all__ = ["Condition", "Objection", "WriteReason", "command_for", "override_command"]
+__all__ = ["Condition", "Objection", "WriteReason", "override_command"]
 
 
 class WriteReason(Enum):
@@ -42,11 +42,7 @@ class Objection:
         return "; ".join(filter(None, (self.text, self.fix)))
 
 
-def command_for(name: str, key: InstanceKey, more: str = "") -> str:
-    return f"`orchestray -c {name} -i {key}{more and ' '}{more}`"
-
-
-def override_command(reason: WriteReason, master: Instance) -> str:
+def override_command(reason: WriteReason, master: Instance) -> Command:
     if reason.is_promotion:
-        return command_for("force-master-failover", master.key, "--accept-loss")
-    return command_for("set-writeable", master.key)
+        return Command("force-master-failover", master.key, "--accept-loss")
+    return Command("set-writeable", master.key)

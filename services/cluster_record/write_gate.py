@@ -24,8 +24,8 @@ from services.cluster_record.objections import (
     Condition,
     Objection,
     WriteReason,
-    command_for,
 )
+from services.model.advice import Command, Prose, joined
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance
@@ -52,7 +52,7 @@ class Verdict:
     @property
     def refusal(self) -> str:
         """Return the first objection and its fix, or "" if the server may be made writable."""
-        return "" if self.is_granted else str(self.objections[0])
+        return "" if self.is_granted else joined((self.objections[0].text, self.objections[0].fix))
 
     @property
     def warning(self) -> str:
@@ -116,11 +116,11 @@ def _check_no_group(reason: WriteReason, server: Instance, master: Instance) -> 
     if master.in_group or master.follows_group_primary or (own is not None and own.role is Role.GROUP_MEMBER):
         is_galera = master.is_galera_node or record.kind is ClusterKind.GALERA
         text = f"{master.key} is a member of a {_group_name(is_galera)}, which chooses its own writer"
-        move = command_for("relocate-replicas", master.key, "-d MEMBER")
-        fix = f"bring it back into its group, or move its replicas to another member with {move}"
+        move = Command("relocate-replicas", master.key, "-d MEMBER")
+        fix = Prose("bring it back into its group, or move its replicas to another member with ", move)
         if reason is WriteReason.FAILOVER:
-            force = command_for("force-master-failover", master.key, "--accept-loss")
-            fix += f"; only if all members are permanently lost, run {force}"
+            force = Command("force-master-failover", master.key, "--accept-loss")
+            fix += Prose("; only if all members are permanently lost, run ", force)
         yield Objection(Condition.NO_GROUP, text, fix)
     elif server.in_group:
         yield Objection(
@@ -134,20 +134,20 @@ def _group_name(is_galera: bool) -> str:
 
 def _check_role(reason: WriteReason, master: Instance) -> Iterator[Objection]:
     record, key = master.cluster_record, master.key
-    own, fix = record.member(key), f"if it should accept writes, run {command_for('set-writeable', key)}"
+    own, fix = record.member(key), Prose("if it should accept writes, run ", Command("set-writeable", key))
     if master.master_key.is_detached:
         yield Objection(Condition.ROLE, f"{key} is detached from its source, and was left read-only", fix)
     elif master.is_replica and not master.is_co_master and reason is not WriteReason.ROLLBACK:
         yield Objection(Condition.ROLE, f"{key} is a replica of {master.master_key}")
     elif master.is_standby and reason not in (WriteReason.STANDBY, WriteReason.ROLLBACK):
-        fix = f"to end its replication and make it writable, run {command_for('promote-standby', key)}"
+        fix = Prose("to end its replication and make it writable, run ", Command("promote-standby", key))
         yield Objection(Condition.ROLE, f"{key} is the master of a standby cluster", fix)
     elif own is None:
         if reason not in (WriteReason.REQUEST, WriteReason.ROLLBACK):
             yield Objection(Condition.ROLE, f"{key} is not the recorded master of a cluster", fix)
     elif own.role is Role.REPLICA and reason is not WriteReason.ROLLBACK:
         text = f"{key} was a replica, and has not been writable since it lost its source"
-        yield Objection(Condition.ROLE, text, f"point it to a source again, or, {fix}")
+        yield Objection(Condition.ROLE, text, Prose("point it to a source again, or, ", fix))
     elif (
         reason is WriteReason.RESTARTED
         and record.writes is not WriteState.WRITABLE
@@ -164,15 +164,17 @@ def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instan
     for recorded in known.values():
         if recorded.key != master.key and (loss := describe_data_loss(recorded, ())):
             text = f"the recorded master is {recorded.key}, not {master.key}, and it has lost data: {loss}"
-            force = command_for("force-master-failover", master.key, "--accept-loss")
-            yield Objection(Condition.ROLE, text, f"start {master.key}, or run {force}")
+            force = Command("force-master-failover", master.key, "--accept-loss")
+            yield Objection(Condition.ROLE, text, Prose(f"start {master.key}, or run ", force))
 
 
 def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Objection]:
     key, (ahead, all_ahead) = master.key, replicas_with_lost_data(master.cluster_record)
-    fix = (
-        f"to keep its current data, run {command_for('set-writeable', key)} and rebuild its replicas; to "
-        f"promote a replica, run {command_for('force-master-failover', key, '--accept-loss')}"
+    fix = Prose(
+        "to keep its current data, run ",
+        Command("set-writeable", key),
+        " and rebuild its replicas; to promote a replica, run ",
+        Command("force-master-failover", key, "--accept-loss"),
     )
     if loss := describe_data_loss(master, known.values()):
         newer = [
@@ -181,7 +183,9 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
             if transactions_on(peer, master) - parse_gtids_for(master, master.executed)
         ]
         if not any(peer.master_key == key for peer in newer):
-            fix = f"no replica is ahead; if the restore was intended, run {command_for('set-writeable', key)}"
+            fix = Prose(
+                "no replica is ahead; if the restore was intended, run ", Command("set-writeable", key)
+            )
         else:  # prefer the replica to a detached server, unless that has already been promoted
             newer = [peer for peer in newer if not peer.read_only]
         fix += _follow_promotion_hint(master, newer)
@@ -191,7 +195,7 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
         return [Objection(Condition.IDENTITY, f"{key} has lost data that {ahead[0].key} still has", fix)]
     if former := _unrelated_predecessors(master, known):
         text = f"{key} has no transaction in common with the former master {former[0].key}, and no replica"
-        fix = f"if it should accept writes, run {command_for('set-writeable', key)}"
+        fix = Prose("if it should accept writes, run ", Command("set-writeable", key))
         return [Objection(Condition.IDENTITY, text, fix)]
     # Without sync_binlog, a crash can lose commits that only an unreachable replica would reveal.
     if (
@@ -206,7 +210,7 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
             Condition.IDENTITY,
             f"{replica} is unreachable, and may have commits that {key} lost in its restart (sync_binlog is "
             "not 1)",
-            f"start or forget {replica}, or run {command_for('set-writeable', key)}",
+            Prose(f"start or forget {replica}, or run ", Command("set-writeable", key)),
         )
         for replica in master.durability.replicas
         if replica in known and not known[replica].is_last_check_valid and replica not in released
@@ -253,7 +257,7 @@ def _check_data_below(
                 continue
         if lacking := held - executed:
             text = f"{root.key} lacks {format_gtids(lacking)}, which its replica {replica.key} has"
-            fix = f"to continue with that data, detach it with {command_for('reset-replica', replica.key)}"
+            fix = Prose("to continue with that data, detach it with ", Command("reset-replica", replica.key))
             objections.append(Objection(Condition.IDENTITY, text, fix))
     return objections[:1]
 
@@ -267,8 +271,8 @@ def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) 
     if not related:
         return ""
     root = max(related, key=lambda root: (not root.read_only, transactions_on(root, master).count))
-    command = command_for("follow-promotion", master.key, f"-d {root.key}")
-    return f"; to continue with the data of {root.key} instead, run {command}"
+    command = Command("follow-promotion", master.key, other=root.key)
+    return Prose(f"; to continue with the data of {root.key} instead, run ", command)
 
 
 def _check_exclusivity(

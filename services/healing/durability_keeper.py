@@ -10,6 +10,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.reasons import observe_only_reason
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
+from services.model.advice import Advice
 from services.model.durability_policy import is_excluded_from_automation, is_pending_writable, is_unprotected
 from services.model.keys import InstanceKey
 from services.mysql.active_clients import has_waiting_client
@@ -49,8 +50,10 @@ class DurabilityKeeper:
         master = view.instance(view.cluster.master_key)
         if master is None or not master.is_last_check_valid or not is_pending_writable(master):
             return ()
-        why = write_gate(WriteReason.RESTARTED, master, master, view.with_strays).refusal
-        return ((master.key, f"it stays read-only: {why}"),) if why else ()
+        gate = write_gate(WriteReason.RESTARTED, master, master, view.with_strays)
+        return tuple(
+            (master.key, Advice(f"it stays read-only: {why.text}", why.fix)) for why in gate.objections[:1]
+        )
 
     def _report_skipped_plan(self, view: ClusterView, plan: Plan | None) -> None:
         before = self._observed.pop(view.cluster.id, "")

@@ -231,7 +231,7 @@ class ReturningServers:
             why_settings_incompatible(server, master, replication_policy(settings)),
         )
         purged = purged_logs_advice(server, view.instance(server.master_key))
-        advice = purged or rejoin_advice(server, master, mismatch)
+        advice: str = purged or rejoin_advice(server, master, mismatch)
         is_comparable = not why_not_comparable(server, master)
         if not purged and server.replication_running and server.cluster_name == master.cluster_name:
             return False  # the server was repaired in the meantime

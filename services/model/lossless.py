@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from services.model.advice import Advice, Command
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
@@ -57,9 +58,10 @@ def unsafe_settings(master: Instance) -> Iterator[UnsafeSetting]:
         yield UnsafeSetting(f"{names.source_status.capitalize()} was OFF when it was last seen")
 
 
-def too_few_acks_warning(master: InstanceKey, wait_count: int, replicas: int) -> str:
-    return (
+def too_few_acks_warning(master: InstanceKey, wait_count: int, replicas: int) -> Advice:
+    return Advice(
         f"writes on {master} will hang: its semi-sync wait count is {wait_count}, and "
-        f"{replicas or 'none'} of its replicas can acknowledge; start or add a replica, or commit "
-        f"unprotected: `orchestray -c disable-semi-sync-master -i {master}`"
+        f"{replicas or 'none'} of its replicas can acknowledge",
+        "start or add a replica, or commit unprotected: ",
+        Command("disable-semi-sync-master", master),
     )

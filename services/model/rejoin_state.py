@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from services.model.abilities import Feature
+from services.model.advice import NO_ADVICE, Advice, Command, Prose, joined
 from services.model.binlog_gap import why_behind_gap, without_unlogged_history
 from services.model.channel import ThreadState, is_relay_log_error
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.instance import Instance
+from services.model.keys import NO_KEY
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.model.records.cluster_record import MemberState, Role
@@ -130,11 +132,11 @@ def has_unreadable_relay_log(replica: Instance) -> bool:
     return is_damaged and (replica.using_oracle_gtid or replica.using_mariadb_gtid)
 
 
-def purged_logs_advice(replica: Instance, source: Instance | None) -> str:
+def purged_logs_advice(replica: Instance, source: Instance | None) -> Advice:
     """Describe a replica that has stopped because its source purged binary logs; "" for any other server."""
     if not is_refused_by_source(replica) or source is None or not needs_purged_logs(replica, source):
-        return ""
-    return f"{replica.key} {describe_needed_logs(replica, source)}: {rebuild_advice(replica)}"
+        return NO_ADVICE
+    return Advice(f"{replica.key} {describe_needed_logs(replica, source)}", rebuild_advice(replica))
 
 
 def describe_needed_logs(server: Instance, source: Instance) -> str:
@@ -143,34 +145,35 @@ def describe_needed_logs(server: Instance, source: Instance) -> str:
     return gap or f"needs binary logs that {source.key} has purged"
 
 
-def rebuild_command(server: Instance, donor: Instance | None = None) -> str:
-    target = f"{server.key} -d {donor.key}" if donor is not None else server.key
-    if server.needs_accept_loss:
-        return f"`orchestray -c rebuild -i {target} --confirm --accept-loss`"
-    return f"`orchestray -c rebuild -i {target} --confirm`"
+def rebuild_command(server: Instance, donor: Instance | None = None) -> Command:
+    options = "--confirm --accept-loss" if server.needs_accept_loss else "--confirm"
+    return Command("rebuild", server.key, options, NO_KEY if donor is None else donor.key)
 
 
 def rebuild_advice(server: Instance, donor: Instance | None = None) -> str:
-    advice = f"replace its data with {rebuild_command(server, donor)}"
+    advice = Prose("replace its data with ", rebuild_command(server, donor))
     if server.needs_accept_loss:
-        return f"{advice} (CLONE leaves non-InnoDB tables empty: reload them, or convert them first)"
+        return Prose(advice, " (CLONE leaves non-InnoDB tables empty: reload them, or convert them first)")
     return advice
 
 
-def unfinished_rebuild_advice(server: Instance) -> str:
-    return (
-        f"the rebuild of {server.key} is not complete: see `orchestray -c operations`; if it failed, "
-        f"{rebuild_advice(server)}"
+def unfinished_rebuild_advice(server: Instance) -> Advice:
+    return Advice(
+        f"the rebuild of {server.key} is not complete",
+        "see ",
+        Command("operations"),
+        "; if it failed, ",
+        rebuild_advice(server),
     )
 
 
 def copy_completion_commands(server: Instance) -> str:
     """Return the commands that declare a copy complete. A failed rebuild leaves a tag and a downtime."""
     commands = (
-        (server.has_incomplete_copy, f"untag -i {server.key} --tag {INCOMPLETE_COPY}"),
-        (server.downtime_reason == REBUILDING, f"end-downtime -i {server.key}"),
+        (server.has_incomplete_copy, Command("untag", server.key, f"--tag {INCOMPLETE_COPY}")),
+        (server.downtime_reason == REBUILDING, Command("end-downtime", server.key)),
     )
-    return " and ".join(f"`orchestray -c {command}`" for is_needed, command in commands if is_needed)
+    return joined((Prose(command) for is_needed, command in commands if is_needed), " and ")
 
 
 def why_gtid_state_incomplete(had: TransactionSet, ours: TransactionSet, theirs: TransactionSet) -> str:
@@ -190,39 +193,46 @@ def _with_implied(held: TransactionSet, history: TransactionSet) -> TransactionS
     return MariadbGtidSet.reached(str(held), history) if isinstance(history, MariadbGtidSet) else held
 
 
-def rejoin_advice(deposed: Instance, master: Instance, mismatch: str = "") -> str:
+def rejoin_advice(deposed: Instance, master: Instance, mismatch: str = "", first: str = "") -> Advice:
     """Explain to an operator whether the deposed master can replicate from its successor, and what to do.
 
     ``mismatch`` is a difference in version or settings, which rules out both a rejoin and a rebuild.
+    ``first`` is a clause about what must precede a rebuild.
     """
-    key, new = deposed.key, master.key
+    key, new, rebuild = deposed.key, master.key, rebuild_advice(deposed) + first
     if deposed.downtime_reason == REBUILDING:
-        return unfinished_rebuild_advice(deposed)
+        return unfinished_rebuild_advice(deposed).also(first)
     if mismatch:
-        return f"{key} cannot replicate from {new}, because {mismatch}: upgrade or reconfigure {key} first"
+        return Advice(
+            f"{key} cannot replicate from {new}, because {mismatch}", f"upgrade or reconfigure {key} first"
+        )
     why = why_not_comparable(deposed, master)
     try:
         own = None if why else transactions_missing_on_successor(deposed, master)
     except GtidSyntaxError as error:
         own, why = None, f"the transactions of {key} and {new} cannot be compared: {error}"
     if own is None:
-        return f"{why}: compare their data, or clone {key} from {new}"
+        return Advice(why, f"compare their data, or clone {key} from {new}")
     if not own and (why := _why_rebuild_needed(deposed, master)):
-        return f"{key} {why}: {rebuild_advice(deposed)}"
+        return Advice(f"{key} {why}", rebuild)
     if not own:
-        advice = f"`orchestray -c rejoin -i {key}` makes it a replica of {new}"
+        advice = Prose(Command("rejoin", key), f" makes it a replica of {new}")
         if is_restored_master(deposed, master):  # rejoin refuses a copy that lacks what the server once had
-            advice = (
-                "its data was replaced; if that copy is complete and was taken after the failover, "
-                f"{advice}; otherwise {rebuild_advice(deposed)}"
+            advice = Prose(
+                "its data was replaced; if that copy is complete and was taken after the failover, ",
+                advice,
+                "; otherwise ",
+                rebuild,
             )
-        return f"{key} has no transaction that {new} lacks: {advice}"
-    choices = _extra_transactions_advice(deposed, master)
-    return f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {format_gtids(own)}; {choices}"
+        return Advice(f"{key} has no transaction that {new} lacks", advice)
+    choices = _extra_transactions_advice(deposed, master, rebuild)
+    return Advice(
+        f"{key} has {pluralize(own.count, 'transaction')} that {new} lacks: {format_gtids(own)}", choices
+    )
 
 
 def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
-    """Explain why a server without extra transactions cannot simply replicate. Return "" if it can."""
+    """Explain why a server without extra transactions cannot simply replicate. It is empty if it can."""
     if needs_purged_logs(deposed, master):
         return describe_needed_logs(deposed, master)
     if master.executed and not deposed.executed:
@@ -275,24 +285,26 @@ def is_restored_master(server: Instance, master: Instance) -> bool:
     return member is not None and member.role is Role.MASTER and member.state is MemberState.UNVERIFIED
 
 
-def _extra_transactions_advice(deposed: Instance, master: Instance) -> str:
+def _extra_transactions_advice(deposed: Instance, master: Instance, rebuild: str) -> str:
     """List the choices. Changing GTID sets is offered only if the server could rejoin afterwards."""
     key, new = deposed.key, master.key
     needs_rebuild = reused_gtids(deposed, master) or _why_rebuild_needed(deposed, master)
     if master.external_channels:  # empty transactions would make the master skip the source's real ones
-        return (
+        return Prose(
             f"{new} fetches those of its external source while that source is reachable; if any remain, "
-            f"save those that you need, then {rebuild_advice(deposed)}"
+            "save those that you need, then ",
+            rebuild,
         )
-    advice = f"save any that you need, then {rebuild_advice(deposed)}"
+    advice = Prose("save any that you need, then ", rebuild)
     if deposed.is_replica or needs_rebuild or is_restored_master(deposed, master):
         return advice
     if all(feature is not Feature.REWIND for feature, _ in deposed.missing_feature_privileges):
-        advice += f"; `orchestray -c rewind -i {key} --dry-run` shows whether it can do without a copy"
+        advice += Prose("; ", Command("rewind", key, "--dry-run"), " shows whether it can do without a copy")
     if deposed.is_mariadb:
         return advice
     # Changing only the GTID sets would leave rows that vanish when the server is promoted and replaced again.
-    return (
-        f"{advice}; or undo their changes on {key} by hand, "
-        "and only then use gtid-errant-inject-empty or gtid-errant-reset-master, followed by rejoin"
+    return Prose(
+        advice,
+        f"; or undo their changes on {key} by hand, and only then use gtid-errant-inject-empty or "
+        "gtid-errant-reset-master, followed by rejoin",
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from services.model.advice import Advice
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 
@@ -92,4 +93,5 @@ def privileges_message(known: Instance, merged: Instance) -> str:
         return ""
     if not merged.lacking_privileges:
         return f"{merged.key}: the account now has all required privileges"
-    return f"{merged.key}: failover may fail: the account lacks {merged.lacking_privileges}"
+    cause = f"{merged.key}: failover may fail: the account lacks {merged.lacking_privileges}"
+    return Advice(cause, merged.missing_grant)

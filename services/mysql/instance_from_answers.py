@@ -267,7 +267,7 @@ def _is_dump_thread(row: Row) -> bool:
 def _privilege_fields(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
     kept = any(int(row["has_account"] or 0) for row in answers.get(Topic.SOURCES, []))
     missing = missing_privileges(version, answers.get(Topic.GRANTS, []))
-    lacking = (str(missing or ""), _strict_mode_problem(answers.get(Topic.PLUGINS, [])))
+    lacking = (missing.description if missing else "", _strict_mode_problem(answers.get(Topic.PLUGINS, [])))
     return {
         "replication_credentials_available": policy.has_credentials or kept,
         "lacking_privileges": "; ".join(filter(None, lacking)),

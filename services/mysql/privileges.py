@@ -167,6 +167,10 @@ class MissingPrivileges:
     """The GRANT statement that adds the missing privileges."""
     has_roles: bool
 
+    @property
+    def description(self) -> str:
+        return f"{self.names} (or a default role that grants it)" if self.has_roles else self.names
+
     def __str__(self) -> str:
         hint = " (or set a role that grants it as a default role)" if self.has_roles else ""
         return f"{self.names}: {self.statement}{hint}"

@@ -11,6 +11,7 @@ from services.analysis import AnalysisPolicy, ReplicationAnalysis
 from services.analysis.excluded_clusters import excluded_clusters_warning
 from services.changes.cluster_view import ClusterView
 from services.cluster_record.updates import stray_members
+from services.model.advice import Advice
 from services.model.durability_policy import is_pending_writable
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import NO_RECORD
@@ -51,7 +52,7 @@ class LeaderHandover:
         event: ReportEvent,
         send_to_leader: Callable[[ClusterView], Awaitable[NotRecovered]],
     ) -> None:
-        self.not_acted_upon: Mapping[InstanceKey, str] = {}
+        self.not_acted_upon: Mapping[InstanceKey, Advice] = {}
         """The Leader's reasons for not recovering from a finding."""
         self.has_backlog = False
         """Whether the last call to `report` postponed any cluster."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 
 from services.analysis import ReplicationAnalysis
@@ -18,13 +19,14 @@ from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.topology.tree import Topology
+from services.monitoring.inventory import Inventory
 from services.planning.operations.kinds import kind_of
 from services.policies.operations import operation_policy
 from services.recovery.failover.outlook import Effect, Outlook, RecoveryBlockers
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["read_stored_blockers", "remedy_checker", "running_changes", "verdict_of"]
+__all__ = ["read_stored_blockers", "remedy_checker", "running_changes", "survey_verdict", "verdict_of"]
 
 
 async def read_stored_blockers(store: Store) -> RecoveryBlockers:
@@ -71,6 +73,15 @@ def verdict_of(
     )
     prospect = NO_PROSPECT if outlook is None else _prospect_of(outlook)
     return judge(family, topology, entries, policy, prospect=prospect, work=work)
+
+
+def survey_verdict(inventory: Inventory, outlook: Outlook) -> Verdict:
+    """Judge a cluster without a node, as if nothing held its failover back."""
+    cluster, prospect = outlook.supposed.cluster, replace(_prospect_of(outlook), holdups=(), is_review=True)
+    entries = {entry.analyzed_instance_key: entry for entry in inventory.last_findings.of(cluster.name)}
+    return judge(
+        Family(cluster), inventory.last_topology, entries, inventory.policy.analysis, prospect=prospect
+    )
 
 
 def _prospect_of(outlook: Outlook) -> Prospect:

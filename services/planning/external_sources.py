@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from services.model.advice import NO_ADVICE, Advice, merged
 from services.model.external_channel import ExternalChannel, ServerFilters
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -28,14 +29,13 @@ def source_names(channels: Sequence[ExternalChannel]) -> str:
     return ", ".join(str(channel.source) for channel in channels)
 
 
-def why_not_movable(master: Instance) -> str:
+def why_not_movable(master: Instance) -> Advice:
     """Return why another server cannot have the same channels. A graceful takeover refuses that."""
-    return "; ".join(
-        f"the channel of {master.key} to {channel.source} cannot move to another server"
-        + (
-            f": {channel.obstacle}"
-            if channel.obstacle
-            else f" with {', '.join(channel.unsupported)}: remove that from it, or set it again there"
+    return merged(
+        Advice(
+            f"the channel of {master.key} to {channel.source} cannot move to another server"
+            + (f": {channel.obstacle}" if channel.obstacle else f" with {', '.join(channel.unsupported)}"),
+            "" if channel.obstacle else "remove that from it, or set it again there",
         )
         for channel in master.external_channels
         if channel.obstacle or channel.unsupported
@@ -53,17 +53,17 @@ def move_warnings(master: Instance) -> Iterator[str]:
             )
 
 
-def why_filters_would_return(server: Instance, cluster: Iterable[Instance]) -> str:
+def why_filters_would_return(server: Instance, cluster: Iterable[Instance]) -> Advice:
     """Return why a server with an external channel would skip the cluster's own writes as its replica."""
     for channel in _with_own_filters(server, cluster):
         if (filters := channel.server_filters).is_lasting:
             rules = "; ".join(map("=".join, filters.rules))
-            return (
-                f"as a replica, {server.key} would skip the cluster's own writes, because its filter {rules} "
-                f"is not limited to its channel to {channel.source}: remove it from the option file, or name "
-                f"the channel there, and run: {filters.removal}"
+            return Advice(
+                f"as a replica, {server.key} would skip the cluster's own writes, because its filter "
+                f"{rules} is not limited to its channel to {channel.source}",
+                f"remove it from the option file, or name the channel there, and run: {filters.removal}",
             )
-    return ""
+    return NO_ADVICE
 
 
 def _with_own_filters(server: Instance, cluster: Iterable[Instance]) -> tuple[ExternalChannel, ...]:

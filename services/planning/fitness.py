@@ -6,12 +6,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 
+from services.model.advice import NO_ADVICE, Advice
 from services.model.instance import Instance
 from services.model.master_settings import MASTER_SETTINGS, Effect, Setting, SettingValues, is_any_closed
 from services.model.versions import Version
 
 __all__ = [
     "Mismatch",
+    "closed_advice",
     "closed_warning",
     "drawbacks",
     "is_closed",
@@ -75,12 +77,18 @@ def is_offline(server: Instance) -> bool:
 
 
 def why_closed(server: Instance) -> str:
-    """Return the settings that make the server unfit for the writes of applications and the fix, or ""."""
+    """Return `closed_advice` as a phrase that follows the server's name, or ""."""
+    advice = closed_advice(server)
+    return advice and f"{advice.cause} ({advice.fix})"
+
+
+def closed_advice(server: Instance) -> Advice:
+    """Name the settings that make the server unfit for the writes of applications, without its own name."""
     found = mismatches(Effect.CLOSED, server, server)
     facts = " and ".join(f"{item.setting.name} = {item.value}" for item in found)
     is_writable = server.is_mariadb and all(map(_permits_writes_on_mariadb, found))
     effect = "which is only for rescuing data" if is_writable else "so applications cannot write to it"
-    return facts and f"has {facts}, {effect} ({_fix(server, found)})"
+    return Advice(f"has {facts}, {effect}", _fix(server, found)) if facts else NO_ADVICE
 
 
 def _permits_writes_on_mariadb(found: Mismatch) -> bool:

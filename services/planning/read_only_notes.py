@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.cluster_record.objections import command_for
+from services.model.advice import Command, Prose
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterKind, WriteState
@@ -14,8 +14,10 @@ def stays_read_only_note(master: Instance, successor: InstanceKey) -> str:
     is_fed = master.is_standby or (
         master.external_channels and master.cluster_record.kind is ClusterKind.STANDBY
     )
-    command = command_for("promote-standby" if is_fed else "set-writeable", successor)
-    return f"{successor} stays read-only, as {master.key} was; to enable writes on the cluster, run {command}"
+    command = Command("promote-standby" if is_fed else "set-writeable", successor)
+    return Prose(
+        f"{successor} stays read-only, as {master.key} was; to enable writes on the cluster, run ", command
+    )
 
 
 def made_writable_note(master: Instance, successor: InstanceKey) -> str:

@@ -18,6 +18,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
 from services.host.times import utc_now
+from services.model.advice import Command, Prose
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.topology.tree import Cluster
@@ -67,7 +68,7 @@ class ClusterIds:
                 "relatives",
                 f"{cluster.master_key} was already down at the first poll, and {others} has its transactions "
                 "but does not replicate from it, so it may already have been replaced",
-                f"if it has not been replaced, run `orchestray -c recover -i {cluster.master_key}`",
+                Prose("if it has not been replaced, run ", Command("recover", cluster.master_key)),
             )
         since = self._since.setdefault(cluster.master_key, time.monotonic())
         wait_seconds = _DISCOVERY_POLLS * self._settings().InstancePollSeconds

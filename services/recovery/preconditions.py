@@ -17,6 +17,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NOT_READ, NoRecoveryReason
 from services.config import EffectiveSettings, Settings, cluster_matches, hold_down_milliseconds, settings_for
 from services.host.times import utc_now
+from services.model.advice import Advice, Command, Prose
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.registrations import RecoveriesDisabled
@@ -173,7 +174,7 @@ class Preconditions:
         return NoRecoveryReason(
             "ahead",
             f"{text}; waiting up to {seconds} s for it (AheadReplicaWaitSeconds)",
-            f"start it, or recover without it: `orchestray -c recover -i {failed.key}`",
+            Prose("start it, or recover without it: ", Command("recover", failed.key)),
         )
 
     def _backoff_reason(self, cluster_id: str, view: ClusterView) -> NoRecoveryReason | None:
@@ -282,7 +283,8 @@ class Preconditions:
         backoff.pause = min(max(1.0, backoff.pause * 2), float(self._settings().RecoveryRetryMaxSeconds))
         backoff.not_before = time.monotonic() + min(backoff.pause, within)
         if isinstance(why, str):
-            why = replace(_FAILED, text=f"{_FAILED.text}: {why}")
+            advice = why if isinstance(why, Advice) else Advice(why)
+            why = replace(_FAILED, text=f"{_FAILED.text}: {advice.cause}", fix=advice.fix)
         backoff.why = why
 
     def refused(self, view: ClusterView) -> None:

@@ -11,12 +11,13 @@ from collections.abc import Collection
 from services.analysis import ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NoRecoveryReason
+from services.model.advice import Advice
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 
 __all__ = ["NotRecovered", "ReasonEvents"]
 
-NotRecovered = tuple[tuple[InstanceKey, str], ...]
+NotRecovered = tuple[tuple[InstanceKey, Advice], ...]
 """The failed servers that are not being recovered, each with the reason."""
 
 

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from services.analysis import ReplicationAnalysis
+from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.families import Family, families_of
 from services.analysis.finding import Finding
 from services.analysis.verdict import Verdict
@@ -69,6 +69,7 @@ class ClusterLine:
     outlook: Outlook
     about: StatusContext
     lag_seconds: int | None
+    lagging: frozenset[InstanceKey]
     lag_trend: Sequence[int | None]
     recoveries_off: RecoveriesDisabled | None
     """Set if recoveries are disabled for this cluster specifically."""
@@ -331,6 +332,9 @@ def _build_line(
         outlook=outlook,
         about=about,
         lag_seconds=None if state.health is Health.NO_MASTER else max_lag(servers),
+        lagging=frozenset(
+            found.server for found in verdict.troubles if found.code is AnalysisCode.REPLICA_LAGGING
+        ),
         lag_trend=past.trend(cluster.instance_keys, time.time()),
         recoveries_off=off,
         made_at=time.time(),

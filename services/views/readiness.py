@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.analysis import AnalysisCode
 from services.analysis.semi_sync import POLICY_PENDING
+from services.analysis.verdict import Verdict
+from services.model.advice import joined
 from services.model.cluster import Cluster
-from services.model.instance import CheckOutcome, Instance
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.lossless import unsafe_settings
 from services.model.topology.merging import has_lossless_settings
@@ -16,18 +18,11 @@ from services.model.topology.outside_readers import outside_readers
 from services.model.topology.tree import Topology
 from services.model.versions import Version
 from services.planning.fitness import drawbacks, why_closed
-from services.planning.plan import FailoverPlan, Refusal
+from services.planning.plan import FailoverPlan
 from services.recovery.failover.outlook import Effect, Outlook
 
 __all__ = ["readiness_issues", "readiness_notes"]
 
-_FIXES = {
-    CheckOutcome.DENIED: "check MySQLTopologyUser and MySQLTopologyPassword, or create the account "
-    "(docs/start/servers.md)",
-    CheckOutcome.UNRESOLVED: "correct the name in DiscoverySeeds, in DNS, or in the server's report_host",
-    CheckOutcome.NOT_MYSQL: "correct the port",
-}
-_UNREACHABLE_FIX = "start it, check the network path to it, or exclude it with DiscoveryIgnoreHostnameFilters"
 _PLANNED = (
     AnalysisCode.NO_LOGGING_REPLICAS,
     AnalysisCode.NO_FAILOVER_SUPPORT,
@@ -37,6 +32,7 @@ _PLANNED = (
     AnalysisCode.DIFFERENT_GTID_MODES,
     AnalysisCode.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS,
     AnalysisCode.WRITABLE_REPLICA,
+    AnalysisCode.REPLICA_STOPPED,
 )
 _REPORTED_ELSEWHERE = ("privileges", "replicas", "unknown")
 
@@ -51,18 +47,23 @@ class ReadinessIssue:
     """Whether the setup plan covers the issue. Its fixes are safe only in the plan's order."""
 
 
-def readiness_issues(
-    outlook: Outlook, topology: Topology, findings: Iterable[ReplicationAnalysis]
-) -> list[ReadinessIssue]:
-    """Return a cluster's failover readiness issues. ``findings`` must belong to that cluster."""
-    supposed = outlook.supposed
-    servers = topology.instances_of(supposed.cluster)
-    gaps = [gap for server in servers for gap in _server_issues(server, supposed.cluster.master_key)]
-    if supposed.master is not None and supposed.master.seen_at:
-        gaps += _failover_issues(outlook, supposed.master)
-        gaps += _durability_issues(outlook, supposed.master, topology)
-    gaps += (gap for finding in findings for gap in _finding_issues(finding, topology))
-    return list(dict.fromkeys(gaps))
+def readiness_issues(outlook: Outlook, topology: Topology, verdict: Verdict) -> list[ReadinessIssue]:
+    """Return the verdict's findings, and the weaknesses of the setup that a node takes as chosen."""
+    issues, master = [], outlook.supposed.master
+    for finding in verdict.findings:
+        # The plan handles the first, and only a node knows whether a policy has been applied.
+        if finding.code is not AnalysisCode.SEMI_SYNC_NOT_LOSSLESS and finding.remedy != POLICY_PENDING.fix:
+            server = topology.instances[finding.server]
+            is_granted = finding.code is AnalysisCode.MISSING_PRIVILEGES and bool(server.missing_grant)
+            message = joined((finding.reason, finding.detail), ": ")
+            issues.append(ReadinessIssue(message, (finding.remedy,), is_granted or finding.code in _PLANNED))
+    for server in topology.instances_of(outlook.supposed.cluster):
+        if server.is_last_check_valid and server.last_check_error and not server.missing_grant:
+            issues.append(ReadinessIssue(f"{server.key}: {server.last_check_error}"))
+    if master is not None and master.seen_at:
+        issues += _failover_issues(outlook, master)
+        issues += _durability_issues(outlook, master, topology)
+    return list(dict.fromkeys(issues))
 
 
 def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
@@ -72,7 +73,6 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
     caveats = rehearsal.caveats if rehearsal is not None else ()
     return [
-        *_read_only_notes(outlook.supposed.master),
         *delays,
         *caveats,
         *_fitness_notes(outlook, replicas),
@@ -80,19 +80,6 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
         *_replication_account_notes(replicas),
         *_reader_notes(outlook.supposed.cluster, topology),
     ]
-
-
-def _read_only_notes(master: Instance | None) -> Iterator[str]:
-    if (
-        master is not None
-        and master.is_last_check_valid
-        and master.read_only
-        and not master.external_channels
-    ):
-        yield (
-            f"the master {master.key} is read-only, so applications cannot write. Unless that is intended, "
-            f"start a node and run `orchestray -c set-writeable -i {master.key}`"
-        )
 
 
 def _fitness_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[str]:
@@ -151,31 +138,6 @@ def _replication_account_notes(replicas: Iterable[Instance]) -> Iterator[str]:
             return
 
 
-def _server_issues(server: Instance, master: InstanceKey) -> Iterator[ReadinessIssue]:
-    key, outcome, error = server.key, server.last_check_outcome, server.last_check_error
-    if outcome is not CheckOutcome.OK:
-        fix = _FIXES.get(outcome, "" if outcome.has_replied else _UNREACHABLE_FIX)
-        yield ReadinessIssue(f"{key} cannot be read: {error or 'timeout'}", (fix,) if fix else ())
-        return
-    if error and not (server.missing_grant and "GRANT " in error):
-        yield ReadinessIssue(f"{key}: {error}")
-    if server.lacking_privileges:
-        grant = server.missing_grant  # run on the master, from where it replicates
-        lacking = server.lacking_privileges.replace(f": {grant}", "") if grant else server.lacking_privileges
-        yield ReadinessIssue(
-            f"failover may fail: on {key} the account lacks {lacking}",
-            (f"on {master}: {grant};",) if grant else (),
-            is_planned=bool(grant),
-        )
-    if server.is_replica and not server.replication_running:
-        why = server.last_sql_error or server.last_io_error or "it was stopped"
-        yield ReadinessIssue(
-            f"{key} is not replicating: {why}",
-            (f"on {key}, once the cause is fixed: {_start_replica_sql(server)};",),
-            is_planned=not (server.last_sql_error or server.last_io_error),
-        )
-
-
 def _failover_issues(outlook: Outlook, master: Instance) -> Iterator[ReadinessIssue]:
     if master.is_group_member:
         return
@@ -189,15 +151,11 @@ def _failover_issues(outlook: Outlook, master: Instance) -> Iterator[ReadinessIs
         yield ReadinessIssue(
             f"{master.key} has no replicas", ("add one; if it has some, set report_host on them",)
         )
-    elif isinstance(rehearsal.decided, Refusal):
-        yield ReadinessIssue(f"no replica would be promoted: {rehearsal.decided.reason}")
     elif isinstance(rehearsal.decided, FailoverPlan):
         yield from (
             ReadinessIssue(f"{key} would be lost: {why}")
             for key, why in sorted(rehearsal.decided.left_out.items())
         )
-        if rehearsal.decided.warning:
-            yield ReadinessIssue(f"after a failover, {rehearsal.decided.warning.partition(': `')[0]}")
 
 
 def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -> Iterator[ReadinessIssue]:
@@ -252,32 +210,3 @@ def _install_plugins_sql(server: Instance) -> str:
 def _start_replica_sql(server: Instance) -> str:
     is_new = not server.is_mariadb and Version.parse(server.version).numbers >= (8, 0, 22)
     return f"START {'REPLICA' if is_new else 'SLAVE'}"
-
-
-def _finding_issues(finding: ReplicationAnalysis, topology: Topology) -> Iterator[ReadinessIssue]:
-    reported = (AnalysisCode.MISSING_PRIVILEGES, AnalysisCode.SEMI_SYNC_NOT_LOSSLESS)
-    for code, text in finding.advice:
-        if code in _PLANNED:
-            yield ReadinessIssue(text.partition(": ")[0], is_planned=True)
-        elif code is AnalysisCode.ERRANT_GTID:
-            yield from _errant_issues(finding.analyzed_instance_key, topology)
-        elif code not in reported and not text.endswith(POLICY_PENDING):  # only a node has that record
-            yield ReadinessIssue(text)
-    if finding.analysis is not AnalysisCode.NO_PROBLEM and finding.last_check_valid:
-        yield ReadinessIssue(f"{finding.analysis} of {finding.analyzed_instance_key}: {finding.description}")
-
-
-def _errant_issues(source: InstanceKey, topology: Topology) -> Iterator[ReadinessIssue]:
-    for replica in topology.replicas_of(source):
-        if not replica.gtid_errant:
-            continue
-        fix = f"inspect them in the binary logs of {replica.key}, and reload it from a backup of the master"
-        if not replica.is_mariadb:
-            fix += (
-                "; if they are harmless, run this on the master for each one instead: "
-                "SET gtid_next = 'UUID:N'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC;"
-            )
-        gtids = replica.gtid_errant.replace("\n", "")
-        yield ReadinessIssue(
-            f"{replica.key} has errant transactions, which limit its promotion: {gtids}", (fix,)
-        )

@@ -11,6 +11,7 @@ from api.cli.client.options import OPTION_HELP
 from api.cli.main import main
 from services.analysis.catalog import CATALOG, Consequence, Severity, severity_of
 from services.analysis.codes import AnalysisCode
+from services.model.keys import InstanceKey
 from tests.support.paths import ROOT
 
 _NOTICE = "<!-- Written by python -m tests.unit.docs_references -->"
@@ -23,11 +24,18 @@ _TITLES = {
     Consequence.FAILOVER: "The next failover is in danger",
     Consequence.ADVICE: "Advice",
 }
-_VERDICT_ONLY = list(AnalysisCode)[list(AnalysisCode).index(AnalysisCode.REPLICA_DOWN) :]
+_VERDICT_ONLY = {
+    AnalysisCode(f"{name}StructureWarning")
+    for name in (
+        "ReplicaUnreachable", "ReplicaFailed", "ReplicaStopped", "ReplicaLagging", "SkippedTransaction",
+        "UnverifiedTables", "ExposedReaders", "NoSuccessor", "FailoverWouldBlockWrites", "MasterNotRouted",
+        "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack",
+    )
+}  # fmt: skip
 
 
 def _remedy(row) -> str:
-    return row.remedy.format(server="db2:3306" if row.consequence is Consequence.SERVER else "db1:3306")
+    return row.remedy_for(InstanceKey("db2" if row.consequence is Consequence.SERVER else "db1", 3306))
 
 
 def findings() -> str:

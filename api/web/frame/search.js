@@ -3,7 +3,7 @@ import { html, useEffect, useRef, useState } from '../kit.js';
 import { read } from '../api.js';
 import { Icon, Mark } from '../marks.js';
 import { go, path } from '../router.js';
-import { hintOf, useStore } from '../store.js';
+import { get, hintOf, isSame, useStore } from '../store.js';
 import { many } from '../words.js';
 
 const PAUSE_MS = 120;
@@ -14,10 +14,11 @@ const PAUSE_MS = 120;
 function hitOf(server) {
   const { Hostname, Port } = server.Key;
   const lag = server.SecondsBehindMaster;
+  const worst = (get().clusters || []).flatMap((cluster) => cluster.Findings).find((finding) => finding.Severity !== 'info' && isSame(finding.InstanceKey, server.Key));
   return {
     to: path('cluster', server.SuggestedClusterAlias || server.ClusterName, Hostname, Port), name: server.InstanceAlias || `${Hostname}${Port === 3306 ? '' : `:${Port}`}`,
-    about: [server.DataCenter, server.FlavorName, server.Version].filter(Boolean).join(' · '), tone: server.IsLastCheckValid ? (server.Problems?.length ? 'warn' : 'ok') : 'down',
-    word: !server.IsLastCheckValid ? 'no answer' : server.Problems?.length ? server.Problems[0].replace(/_/g, ' ') : server.MasterKey?.Hostname ? (lag?.Valid ? `${lag.Int64} s` : '') : 'master'
+    about: [server.DataCenter, server.FlavorName, server.Version].filter(Boolean).join(' · '), tone: !server.IsLastCheckValid || worst?.Severity === 'critical' ? 'down' : worst ? 'warn' : 'ok',
+    word: !server.IsLastCheckValid ? 'no answer' : worst && server.Problems?.length ? server.Problems[0].replace(/_/g, ' ') : server.MasterKey?.Hostname ? (lag?.Valid ? `${lag.Int64} s` : '') : 'master'
   };
 }
 

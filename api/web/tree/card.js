@@ -3,10 +3,8 @@ import { html, memo } from '../kit.js';
 import { mark } from '../marks.js';
 import { behind, many, span } from '../words.js';
 
-export const HIGH_SECONDS = 10;
-
 /** Whether it is later than it should be. @param {ServerState} server */
-export const isLate = (server) => (server.LagSeconds || 0) - server.DelaySeconds > HIGH_SECONDS;
+export const isLate = (server) => server.IsLagging;
 
 /** The word at the right of a name: what is it, or how far behind. @param {ServerState} server */
 export function lagWords(server) {

@@ -97,6 +97,8 @@ class ClusterState(TypedDict):
     Running: list[RunningChange]
     LagSeconds: int | None
     """The highest replica lag, excluding intentional delay. Null if it is unknown or there is no master."""
+    IsLagging: bool
+    """Whether the verdict reports a lagging replica."""
     LagTrend: list[int | None]
     """The highest lag in each of the last 30 minutes, oldest first. Empty if there was no lag."""
     Protection: Protection

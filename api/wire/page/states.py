@@ -11,8 +11,8 @@ from api.wire.codecs import key_to_wire
 from api.wire.page.clusters import ClusterState, Standing, Successor, Tone
 from api.wire.page.trees import ChannelState, ServerState
 from services.analysis.finding import Finding
-from services.analysis.remedies import commands_in
 from services.host.times import utc_now
+from services.model.advice import commands_of
 from services.model.channel import Channel, ThreadState
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -128,6 +128,7 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
             for run in line.running
         ],
         "LagSeconds": line.lag_seconds,
+        "IsLagging": bool(line.lagging),
         "LagTrend": line.lag_trend,
         "Protection": {
             "Kind": protection.kind,
@@ -158,7 +159,7 @@ def _finding_to_wire(finding: Finding) -> dict[str, Any]:
         "Reason": finding.reason,
         "Detail": finding.detail,
         "Remedy": finding.remedy,
-        "Commands": commands_in(finding.remedy),
+        "Commands": [command.line for command in commands_of(finding.remedy)],
     }
 
 
@@ -238,6 +239,7 @@ def _server_to_wire(
         "Receiver": _THREADS[server.receiver_state] if is_known else "unknown",
         "Applier": _THREADS[server.applier_state] if is_known else "unknown",
         "LagSeconds": server.effective_lag if is_known else None,
+        "IsLagging": server.key in line.lagging,
         "LagTrend": node.past.trend((server.key,), line.made_at),
         "DelaySeconds": server.sql_delay_seconds,
         "QueuedTransactions": queued_transactions(server) if is_known else None,

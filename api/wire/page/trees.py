@@ -68,6 +68,8 @@ class ServerState(TypedDict):
     Receiver: Thread
     Applier: Thread
     LagSeconds: int | None
+    IsLagging: bool
+    """Whether the verdict reports its lag."""
     LagTrend: list[int | None]
     """The lag history, in the same format as in the overview."""
     DelaySeconds: int

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from services.model.advice import Command, Prose
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.model.tags import EXPOSED_READERS
@@ -30,9 +31,9 @@ class Exposure(Value, frozen=True, kw_only=True):
 
     @property
     def remedy(self) -> str:
-        return (
-            "give each reader a new snapshot from a new position, or reload it if it is a replica; then run "
-            f"`orchestray -c untag -i {self.server} -t {EXPOSED_READERS}`"
+        return Prose(
+            "give each reader a new snapshot from a new position, or reload it if it is a replica; then run ",
+            Command("untag", self.server, f"-t {EXPOSED_READERS}"),
         )
 
     def __str__(self) -> str:

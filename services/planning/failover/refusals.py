@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from services.cluster_record.lost_data import has_restarted_without_lossless, parse_gtids_for
 from services.cluster_record.required_gtids import logged_on, required_gtids
+from services.model.advice import Command, Prose
 from services.model.durability_policy import is_unprotected
 from services.model.gtid_text import format_gtids
 from services.model.holdings import relay_log_caution
@@ -229,9 +230,9 @@ def _why_cannot_supply(holder: Candidate, option: PromotionOption) -> str:
 
 
 def accept_loss_advice(failed: InstanceKey, first: str = "remove the cause, restore the master") -> str:
-    return (
-        f"{first}, or fail over even if transactions are lost: "
-        f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
+    return Prose(
+        f"{first}, or fail over even if transactions are lost: ",
+        Command("force-master-failover", failed, "--accept-loss"),
     )
 
 
@@ -264,8 +265,8 @@ def with_relay_log_advice(way: str, candidates: Sequence[Candidate]) -> str:
     for peer in candidates:
         can_apply = peer.unapplied_transactions and not has_unreadable_relay_log(peer.instance)
         if can_apply and (caution := relay_log_caution(peer.instance)):
-            start = f"`orchestray -c start-replica -i {peer.key}`"
-            return f"{caution}: fix what stopped its SQL thread and run {start}; otherwise {way}"
+            start = Command("start-replica", peer.key)
+            return Prose(f"{caution}: fix what stopped its SQL thread and run ", start, "; otherwise ", way)
     return way
 
 
@@ -278,7 +279,7 @@ def no_candidate_advice(frozen: FrozenCluster, policy: PromotionPolicy) -> str:
         return next((option.candidate.key for option in options if not option.bans), None)
 
     def allow(key: InstanceKey) -> str:
-        return f"allow one with `orchestray -c register-candidate -i {key} -R neutral`"
+        return Prose("allow one with ", Command("register-candidate", key, "-R neutral"))
 
     neutral, forced = (
         [replace(replica, promotion_rule="neutral") for replica in frozen.reachable],
@@ -293,18 +294,19 @@ def no_candidate_advice(frozen: FrozenCluster, policy: PromotionPolicy) -> str:
         pairs, key=lambda pair: (pair[0].has_replication_filters, pair[0].promotion_rule == "must_not")
     ):
         if best([allowed], replace(forced, designated=replica.key)) is not None:
-            first = f"{allow(replica.key)}, then " if replica.promotion_rule == "must_not" else ""
-            return (
-                f"{first}promote it even if it is missing data: "
-                f"`orchestray -c force-master-takeover -i {failed.key} -d {replica.key} --accept-loss`"
+            first = Prose(allow(replica.key), ", then ") if replica.promotion_rule == "must_not" else ""
+            return Prose(
+                first,
+                "promote it even if it is missing data: ",
+                Command("force-master-takeover", failed.key, "--accept-loss", other=replica.key),
             )
     # After a forced attempt, a plain recovery would only meet the refusal that led to that attempt.
     retry = (
-        f"force-master-failover -i {failed.key} --accept-loss"
+        Command("force-master-failover", failed.key, "--accept-loss")
         if policy.forced
-        else f"recover -i {failed.key}"
+        else Command("recover", failed.key)
     )
-    return f"start a server or change the setting named above, then run `orchestray -c {retry}`"
+    return Prose("start a server or change the setting named above, then run ", retry)
 
 
 def _check_unpolled_master(frozen: FrozenCluster) -> Cause | None:

@@ -15,6 +15,7 @@ from services.cluster_record.lost_data import (
 )
 from services.cluster_record.required_gtids import logged_on
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.model.advice import Command, Prose
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on, executed_by
 from services.model.instance import Instance
@@ -128,12 +129,14 @@ class SuccessionCheck:
     def _refusal_for(self, holder: Instance, missing: TransactionSet) -> Refusal:
         key = self.frozen.failed.key
         text = f"{holder.key} has {format_gtids(missing)}, which no replica of {key} has received"
-        follow = f"`orchestray -c follow-promotion -i {key} -d {holder.key}`"
+        follow: str | Command = Command("follow-promotion", key, other=holder.key)
         if holder.is_replica:
-            reset = f"`orchestray -c reset-replica -i {holder.key}`"
-            follow = f"{reset} once it has applied its relay log, then {follow}"
+            reset = Command("reset-replica", holder.key)
+            follow = Prose(reset, " once it has applied its relay log, then ", follow)
         start = "" if holder.is_last_check_valid else "start it and "
-        way = f"to continue with {holder.key}, {start}run {follow}; otherwise {accept_loss_advice(key)}"
+        way = Prose(
+            f"to continue with {holder.key}, {start}run ", follow, "; otherwise ", accept_loss_advice(key)
+        )
         return Refusal(cause=Cause(RefusalCode.ACKNOWLEDGED_WRITES_MISSING, text), way=way)
 
     def _why_loss_remains(self, best: PromotionOption) -> str:
@@ -189,7 +192,7 @@ class SuccessionCheck:
         """Extend a promotion plan with lost replicas, notes and step options from the cluster record."""
         failed = self._polled
         why = f"it has transactions that {failed.key} lost in a restore"
-        lost = {key: f"{why}: {rebuild_advice(Instance(key=key))}" for key in sorted(self._diverged)}
+        lost = {key: Prose(f"{why}: ", rebuild_advice(Instance(key=key))) for key in sorted(self._diverged)}
         plan = replace(plan, left_out={**plan.left_out, **lost})
         if note := self._read_only_note(plan):
             plan = replace(plan, notes=(*plan.notes, note), consequences=(*plan.consequences, note))

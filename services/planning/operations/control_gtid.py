@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from services.model.advice import Command, Prose
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import transactions_missing_on_successor, why_not_comparable
@@ -128,7 +129,7 @@ def _why_no_errant_gtids(subject: Subject) -> str:
         return str(error)
     if successor is None:
         return "it has no errant transactions"
-    return f"{successor.key} already has all its transactions: run `orchestray -c rejoin -i {instance.key}`"
+    return Prose(f"{successor.key} already has all its transactions: run ", Command("rejoin", instance.key))
 
 
 def errant_data_notes(subject: Subject) -> tuple[str, ...]:
@@ -136,8 +137,12 @@ def errant_data_notes(subject: Subject) -> tuple[str, ...]:
     if subject.successor is None:
         return ()
     return (
-        f"the changes made by these transactions remain on {subject.instance.key}: revert them there before "
-        "`orchestray -c rejoin`, or clone the server",
+        Prose(
+            f"the changes made by these transactions remain on {subject.instance.key}: revert them "
+            "there before ",
+            Command("rejoin"),
+            ", or clone the server",
+        ),
     )
 
 

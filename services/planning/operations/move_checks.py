@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from services.cluster_record.leftover_channels import leftover_channel_advice
 from services.model.addresses import match_nothing
+from services.model.advice import Command, Prose
 from services.model.binlog_gap import without_unlogged_history
 from services.model.gtid import GtidSyntaxError
 from services.model.instance import Instance, ThreadState
@@ -257,6 +258,9 @@ def check_co_master(servers: Servers, replica: Instance, master: Instance) -> No
     servers.check_can_follow(master, replica)
     if master.is_replica and not uses_gtid(replica):
         raise MoveRefusedError(
-            f"{replica.key} does not replicate by GTID, and {master.key} replicates from "
-            f"{master.master_key}: first run `orchestray -c reset-replica -i {master.key}`"
+            Prose(
+                f"{replica.key} does not replicate by GTID, and {master.key} replicates from "
+                f"{master.master_key}: first run ",
+                Command("reset-replica", master.key),
+            )
         )

@@ -243,7 +243,7 @@ def plan_move(
     try:
         moves = MOVES[request.name](Servers(instances, policy, ignores), request)
     except MoveRefusedError as error:
-        return Refusal.because(str(error))
+        return Refusal.because(error.args[0])
     errant = [
         f"{move.replica.key} has errant transactions: {move.replica.gtid_errant}"
         for stage in moves.stages

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from services.model.advice import Command, Prose
 from services.model.instance import Instance
 from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
@@ -55,18 +56,20 @@ def plan_retirement(
 def _why_needed(server: Instance, master: Instance, cluster: Sequence[Instance]) -> str:
     key = server.key
     if key == master.key:
-        return (
-            f"{key} is a master: first run `orchestray -c graceful-master-takeover-auto -i {key}`, or remove "
-            f"the whole cluster with `orchestray -c forget-cluster -i {key}`"
+        return Prose(
+            f"{key} is a master: first run ",
+            Command("graceful-master-takeover-auto", key),
+            ", or remove the whole cluster with ",
+            Command("forget-cluster", key),
         )
     if not master.is_last_check_valid or (master.read_only and not master.is_standby):
         state = "read-only" if master.is_last_check_valid else "unreachable"
         return f"the master {master.key} is {state}, so {key} may still be needed: restore writes first"
     sources = {peer.key: (peer.master_key, *(link.master_key for link in peer.channels)) for peer in cluster}
     if replicas := [str(peer) for peer, keys in sources.items() if key in keys and peer != master.key]:
-        return (
-            f"{key} has replicas ({', '.join(replicas)}): retire them first, or move them with "
-            f"`orchestray -c relocate-replicas -i {key} -d {master.key}`"
+        return Prose(
+            f"{key} has replicas ({', '.join(replicas)}): retire them first, or move them with ",
+            Command("relocate-replicas", key, other=master.key),
         )
     if server.has_several_sources:
         return f"{key} has several sources: remove the channels to other clusters first"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.model.advice import Command, Prose
 from services.model.durability_policy import is_unprotected
 from services.planning.external_sources import detach_external_steps, source_names
 from services.planning.operations.control_subject import Subject, step
@@ -27,7 +28,7 @@ def warning(subject: Subject) -> str:
 def why_not_promote(subject: Subject) -> str:
     server = subject.instance
     if server.is_replica and any(peer.is_standby for peer in subject.cluster):
-        return f"it is a replica; run `orchestray -c promote-standby -i {server.cluster_name}`"
+        return Prose("it is a replica; run ", Command("promote-standby", options=f"-i {server.cluster_name}"))
     if not server.read_only:
         return "it is already writable"
     if not server.external_channels and not server.is_standby:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from services.cluster_record.lost_data import parse_gtids_for, replicas_with_lost_data
+from services.model.advice import Command, Prose
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance, ThreadState
@@ -190,10 +191,10 @@ def restart_alternative(target: Instance, master: Instance) -> str:
     if target.applier_state is not ThreadState.STOPPED or target.master_key != master.key:
         return ""
     extra = extra_transactions(target, master)
-    return (
-        f"or, without a copy, correct what stopped the SQL thread of {target.key} and run "
-        f"`orchestray -c start-replica -i {target.key}`"
-        f"{f', which leaves its errant transactions there: {extra}' if extra else ''}"
+    return Prose(
+        f"or, without a copy, correct what stopped the SQL thread of {target.key} and run ",
+        Command("start-replica", target.key),
+        f"{f', which leaves its errant transactions there: {extra}' if extra else ''}",
     )
 
 
@@ -227,9 +228,11 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
         keys = [other for other in keys if other not in (master.key, key)]
     if keys:
         raise MoveRefusedError(
-            f"{key} has replicas ({', '.join(map(str, keys))}): forget any that are permanently gone, and "
-            "rebuild the others first, or move them with "
-            f"`orchestray -c relocate-replicas -i {key} -d {master.key}`"
+            Prose(
+                f"{key} has replicas ({', '.join(map(str, keys))}): forget any that are permanently gone, "
+                "and rebuild the others first, or move them with ",
+                Command("relocate-replicas", key, other=master.key),
+            )
         )
     if is_lost_or_rebuilding(target):
         return  # the delete gate judges the replicas that a failover left behind
@@ -298,7 +301,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
     is_replica = donor.key != master.key
     ours, theirs = (Version.parse(server.version).numbers for server in (target, donor))
     is_compatible = ours == theirs or (ours[:2] == theirs[:2] and min(ours, theirs) >= _MIN_MIXED_VERSION)
-    untag = f"`orchestray -c untag -i {donor.key} --tag {INCOMPLETE_COPY}`"
+    untag = Command("untag", donor.key, f"--tag {INCOMPLETE_COPY}")
     checks = (
         (not donor.is_last_check_valid, "is unreachable"),
         (
@@ -306,7 +309,10 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
             f"runs {donor.version}, and CLONE needs {target.version}",
         ),
         (donor.downtime_reason == REBUILDING, "is being rebuilt"),
-        (donor.has_incomplete_copy, f"has an incomplete copy of the data (once it is complete, run {untag})"),
+        (
+            donor.has_incomplete_copy,
+            Prose("has an incomplete copy of the data (once it is complete, run ", untag, ")"),
+        ),
         (is_replica and donor.has_skipped_transaction, f"is tagged {SKIPPED_TRANSACTION}"),
         (is_replica and donor.unverified_tables, f"is tagged {UNVERIFIED_TABLES}"),
         (is_replica and not (donor.replication_running and uses_gtid(donor)), "does not replicate by GTID"),
@@ -339,7 +345,8 @@ def _why_copy_blocked(donor: Instance, members: Sequence[Instance]) -> str:
     will_wait = (is_short and not donor.read_only) or is_waiting
     if not will_wait or donor.durability != NO_RECORD:
         return ""
-    return (
-        "has too few semi-sync replicas, so its commits would block the copy: run "
-        f"`orchestray -c disable-semi-sync-master -i {donor.key}` first"
+    return Prose(
+        "has too few semi-sync replicas, so its commits would block the copy: run ",
+        Command("disable-semi-sync-master", donor.key),
+        " first",
     )

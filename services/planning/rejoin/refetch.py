@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from services.cluster_record.reused_gtids import why_cannot_catch_up
+from services.model.advice import Prose
 from services.model.instance import Instance
 from services.model.rejoin_state import has_unreadable_relay_log, rebuild_advice
 from services.model.topology.merging import has_lossless_settings
@@ -30,9 +31,11 @@ def plan_refetch(replica: Instance, master: Instance, servers: Servers) -> Plan 
     member = master.cluster_record.member(replica.key)
     if member is not None and member.is_ahead:
         why = f"has transactions that {master.key} lost in a restore"
-        return Refusal.because(f"{replica.key} {why}: {rebuild_advice(replica)}")
+        return Refusal.because(Prose(f"{replica.key} {why}: ", rebuild_advice(replica)))
     if why := why_cannot_catch_up(replica, master):
-        return Refusal.because(f"{replica.key} cannot catch up, because {why}: {rebuild_advice(replica)}")
+        return Refusal.because(
+            Prose(f"{replica.key} cannot catch up, because {why}: ", rebuild_advice(replica))
+        )
     # It may have acknowledged commits before a restart or a policy disabled its semi-sync.
     is_lossless = has_lossless_settings(source) or source.durability.may_be_protected
     refetch = step(

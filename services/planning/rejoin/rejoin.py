@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from services.cluster_record.reused_gtids import why_cannot_catch_up
+from services.model.advice import Command, Prose
 from services.model.cluster import Cluster
 from services.model.durability_policy import is_master_in_service
 from services.model.gtid import GtidSyntaxError
@@ -109,7 +110,7 @@ def plan_rejoin(
             prepare.insert(0, step(old, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"))
         _check_can_rejoin(old, new, servers, had)
     except (MoveRefusedError, GtidSyntaxError) as error:
-        return Refusal.because(str(error))
+        return Refusal.because(error.args[0])
     return Plan(name=REJOIN, subject=old.key, steps=in_sequence((*prepare, replace(join, gtid_set=had))))
 
 
@@ -128,7 +129,7 @@ def _already_replicating_message(server: Instance, master: Instance) -> str:
     fact = f"{server.key} replicates from {server.master_key}"
     if server.cluster_name == master.cluster_name:
         return fact
-    return f"{fact}; unless that is intended, first run `orchestray -c reset-replica -i {server.key}`"
+    return Prose(f"{fact}; unless that is intended, first run ", Command("reset-replica", server.key))
 
 
 def plan_replica_rejoin(
@@ -142,10 +143,10 @@ def plan_replica_rejoin(
     try:
         replica, new = servers.server(lost), servers.server(master)
         if not uses_gtid(replica):
-            return Refusal.because(f"{lost} does not replicate by GTID: {rebuild_advice(replica)}")
+            return Refusal.because(Prose(f"{lost} does not replicate by GTID: ", rebuild_advice(replica)))
         _check_can_rejoin(without_relay_log(replica) if expendable else replica, new, servers, "")
     except (MoveRefusedError, GtidSyntaxError) as error:
-        return Refusal.because(str(error))
+        return Refusal.because(error.args[0])
     threads, what = threads_to_keep(replica), f"check that {master} has all its transactions"
     steps = (
         step(replica, StepKind.STOP_RECEIVER, "stop its IO thread", undo="start it again"),
@@ -200,8 +201,11 @@ def attach_steps(
     if has_leftover_channel(master, server):
         if master.maintenance:
             raise MoveRefusedError(
-                f"{master.key} is in maintenance, but its stopped channel to {server.key} must be removed: "
-                f"first run `orchestray -c end-maintenance -i {master.key}`"
+                Prose(
+                    f"{master.key} is in maintenance, but its stopped channel to {server.key} must be "
+                    "removed: first run ",
+                    Command("end-maintenance", master.key),
+                )
             )
         removal = f"remove the stopped channel of {master.key} to it, and "
     join = step(
@@ -266,9 +270,9 @@ def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) 
     if old.downtime_reason == REBUILDING:
         raise MoveRefusedError(rejoin_advice(old, new))
     if old.is_half_rewound:
-        untag = f"`orchestray -c untag -i {old.key} --tag {INCOMPLETE_REWIND}`"
-        advice = f"{rebuild_advice(old)}; or, if you have replaced its data, run {untag}"
-        raise MoveRefusedError(f"{old.key} is half rewound: {advice}")
+        untag = Command("untag", old.key, f"--tag {INCOMPLETE_REWIND}")
+        advice = Prose(rebuild_advice(old), "; or, if you have replaced its data, run ", untag)
+        raise MoveRefusedError(Prose(f"{old.key} is half rewound: ", advice))
     is_leftover = new.master_key == old.key and new.receiver_state is ThreadState.STOPPED
     has_source = new.is_replica and not new.is_co_master and not is_leftover
     if not is_master_in_service(new) or has_source:
@@ -283,8 +287,10 @@ def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) 
     )
     reason = why_gtid_state_incomplete(before, ours, theirs) or why_cannot_catch_up(old, new)
     if reason:
-        raise MoveRefusedError(f"{old.key}: {reason}; correct its GTID state, or {rebuild_advice(old)}")
+        raise MoveRefusedError(
+            Prose(f"{old.key}: {reason}; correct its GTID state, or ", rebuild_advice(old))
+        )
     if reason := why_would_skip(old, new):
         raise MoveRefusedError(reason)
     if reason := why_cannot_follow(old, new, servers.policy):
-        raise MoveRefusedError(f"{reason}; fix that, or {rebuild_advice(old)}")
+        raise MoveRefusedError(Prose(f"{reason}; fix that, or ", rebuild_advice(old)))

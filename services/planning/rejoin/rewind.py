@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from services.model.advice import Command, Prose
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
@@ -95,7 +96,7 @@ def _obstacles(target: Instance, master: Instance, servers: Servers) -> Iterator
         yield f"{key} is writable"
     extra = extra_transactions(target, master)
     if not extra:
-        yield f"{key} has no extra transactions: run `orchestray -c rejoin -i {key}`"
+        yield Prose(f"{key} has no extra transactions: run ", Command("rejoin", key))
     yield from polled_obstacles(target)
     for peer in (peer for peer in servers if peer.key not in (key, master.key)):
         if peer.is_mariadb == target.is_mariadb and executed_or_retrieved(peer) & extra:

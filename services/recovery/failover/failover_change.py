@@ -17,6 +17,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.results import ChangeResult
 from services.host.times import seconds_until, utc_now
+from services.model.advice import Advice, joined, merged
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.notes import Note, NoteCode
@@ -208,7 +209,7 @@ def _build_conclusion(
 
     async def afterwards() -> None:
         if not result.has_successor:
-            preconditions.failed(cluster_id, result.error)
+            preconditions.failed(cluster_id, _why_failed(result))
             if result.refusal is not None and view is not None and not _missed_a_replica(run, view):
                 preconditions.refused(view)
             return
@@ -242,6 +243,13 @@ def _build_conclusion(
         afterwards=afterwards,
         blocks=result.verified,  # a successor that was not verified as writable may be dead too
     )
+
+
+def _why_failed(result: ChangeResult) -> Advice:
+    if (refusal := result.refusal) is None:
+        return merged(error if isinstance(error, Advice) else Advice(error) for error in result.errors)
+    others = (error for error in result.errors if error != str(refusal))
+    return Advice(joined((str(replace(refusal, way="")), *others)), refusal.way)
 
 
 def _missed_a_replica(run: ChangeRun, view: ClusterView) -> bool:

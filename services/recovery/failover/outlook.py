@@ -14,12 +14,12 @@ from services.analysis.supposed_death import finding_if_dead
 from services.changes.reasons import (
     OBSERVING,
     NoRecoveryReason,
-    ReasonText,
     blocked_by,
     recoveries_disabled_reason,
 )
 from services.cluster_record.updates import stray_members
 from services.config import Settings, hold_down_milliseconds, settings_for
+from services.model.advice import Advice
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
@@ -87,7 +87,7 @@ class RecoveryBlockers:
     acting: str = ""
     """The name of the leader, or "" if there is no leader."""
     store_error: str = ""
-    not_acted_upon: Mapping[InstanceKey, Sequence[str]] = field(default_factory=dict)
+    not_acted_upon: Mapping[InstanceKey, Sequence[Advice]] = field(default_factory=dict)
     """The reasons why each server that already has a problem is not being recovered."""
 
 
@@ -155,7 +155,7 @@ def build_outlook(supposed: FailurePrediction, settings: Settings, holding: Reco
     obstacles = [*_node_blocks(holding), *_cluster_blocks(supposed, settings, holding), *supposed.lasting]
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
         if not any(_is_same_reason(reason, obstacle) for obstacle in obstacles):
-            obstacles.append(Obstacle(Effect.DELAYS, NoRecoveryReason("now", reason)))
+            obstacles.append(Obstacle(Effect.DELAYS, NoRecoveryReason("now", reason.cause, reason.fix)))
     order, master = list(Effect), supposed.master
     is_off = holding.enabled is False or any(
         switch.cluster_id in ("", supposed.cluster.id) for switch in holding.off
@@ -169,11 +169,11 @@ def build_outlook(supposed: FailurePrediction, settings: Settings, holding: Reco
     )
 
 
-def _is_same_reason(reason: str, obstacle: Obstacle) -> bool:
+def _is_same_reason(reason: Advice, obstacle: Obstacle) -> bool:
     """Return whether a finding's reason only repeats an obstacle. A current delay is not a repetition."""
-    if isinstance(reason, ReasonText):
+    if reason.kind:
         return obstacle.effect is Effect.PREVENTS and reason.kind == obstacle.why.kind
-    return reason == obstacle.why.text  # missing evidence, which the analysis reports without a kind
+    return reason.cause == obstacle.why.text  # missing evidence, which the analysis reports without a kind
 
 
 def _node_blocks(holding: RecoveryBlockers) -> Iterator[Obstacle]:
@@ -226,12 +226,12 @@ def _topology_obstacles(
         yield Obstacle(Effect.PREVENTS, NoRecoveryReason("kind", text))
     else:
         for reason in () if cluster.is_fragment else finding.obstacles:
-            yield Obstacle(Effect.PREVENTS, NoRecoveryReason("evidence", reason))
+            yield Obstacle(Effect.PREVENTS, NoRecoveryReason("evidence", reason.cause, reason.fix))
     yield from _delays(cluster, master, replicas, settings)
     for server in replicas:
         if server.lacking_privileges:
             text = f"failover may fail on {server.key}: the account lacks {server.lacking_privileges}"
-            yield Obstacle(Effect.ENDANGERS, NoRecoveryReason("privileges", text))
+            yield Obstacle(Effect.ENDANGERS, NoRecoveryReason("privileges", text, server.missing_grant))
 
 
 def _delays(

@@ -6,6 +6,7 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
+from services.model.advice import Command, Prose
 from services.planning.failover.loss import estimate_loss
 
 __all__ = ["why_not_replace"]
@@ -32,7 +33,7 @@ def why_not_replace(
         return NoRecoveryReason(
             "tried",
             "the master was already set read-only once for this failure, and had to be made writable again",
-            f"retry with `orchestray -c recover -i {key}`",
+            Prose("retry with ", Command("recover", key)),
         )
     master = view.instance(key)
     if code is not AnalysisCode.MASTER_CUT_OFF_FROM_REPLICAS or master is None:

@@ -27,6 +27,7 @@ from tests.support.changes.sick_replicas import (
     threads_of,
     waiting_stops,
 )
+from tests.support.findings import advice_of
 from tests.support.nodes.live_node import CLUSTER, live_node
 from tests.support.waiting import wait_until
 
@@ -60,7 +61,7 @@ class Watched:
     async def until_advice(self, server, code):
         def advice():
             findings = (finding for view in self.node.views() for finding in view.findings)
-            own = (dict(found.advice) for found in findings if found.analyzed_instance_key == server.key)
+            own = (advice_of(found) for found in findings if found.analyzed_instance_key == server.key)
             return next(own, {}).get(code, "")
 
         await self.until(advice)

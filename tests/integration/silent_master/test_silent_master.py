@@ -20,6 +20,7 @@ from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
 from tests.support.changes.operation_runner import OperationRunner
 from tests.support.changes.recovery_harness import RecoveryHarness
+from tests.support.findings import advice_of
 from tests.support.hosts.partitions import Partition
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.server_state import replicates_from
@@ -189,7 +190,7 @@ async def test_blocked_commits_on_a_cut_off_master_are_reported(make_each_topolo
 
     def warning():
         findings = node.inventory.analysis(time.monotonic())
-        return "".join(dict(entry.advice).get(AnalysisCode.COMMITS_BLOCKED, "") for entry in findings)
+        return "".join(advice_of(entry).get(AnalysisCode.COMMITS_BLOCKED, "") for entry in findings)
 
     async with partitioned(topology, tmp_path, 0.5) as (node, network):
         network.links[os.getpid()].cut()

@@ -47,6 +47,7 @@ from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 from tests.support.changes.fakes import MemoryCluster
+from tests.support.findings import advice_of
 
 __all__ = ["Journal", "LeaderLease", "SimulatedNode"]
 
@@ -265,7 +266,7 @@ class SimulatedNode:
                     self._consider_repair(view, finding)
             elif finding.analyzed_instance_key == self._identity.master_key and self.is_free:
                 # That warning is about the next failover, and does not claim to restore writes.
-                warning = dict(finding.advice).get(AnalysisCode.ACKNOWLEDGER_STOPPED)
+                warning = advice_of(finding).get(AnalysisCode.ACKNOWLEDGER_STOPPED)
                 reasons = (reason for reason in finding.reasons if reason != warning)
                 named = next((reason for reason in reasons if "`orchestray" in reason), self.advice)
                 if not ("force-master-failover" in named and "--accept-loss" in self.advice):

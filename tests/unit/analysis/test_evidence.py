@@ -11,6 +11,7 @@ from services.analysis.evidence import format_obstacle
 from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.topology.tree import ClusterIdentity
+from tests.support.findings import advice_of
 from tests.support.messages import mentions
 from tests.unit.analysis.builders import (
     APPLIER_STOPPED,
@@ -254,7 +255,7 @@ def test_a_deposed_master_is_never_advised_to_be_made_writable() -> None:
     identity = ClusterIdentity(id="one", master_key=key("new"), deposed=frozenset({key("m")}))
     servers = (server("new"), server("m", read_only=True), server("a", "m"))
     entry = finding("m", *servers, identities=(identity,))
-    texts = " ".join([*entry.reasons, *dict(entry.advice).values()])
+    texts = " ".join([*entry.reasons, *advice_of(entry).values()])
     assert "set-writeable" not in texts
     assert "`orchestray -c rejoin -i m:3306`" in texts
 

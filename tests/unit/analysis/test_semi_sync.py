@@ -28,7 +28,7 @@ def replicas(**facts: Any) -> tuple[Any, Any]:
 
 def warning_text(*servers: Any) -> str:
     entry = finding("m", *servers)
-    (reason,) = (text for code, text in entry.advice if code.value == CODE)
+    (reason,) = (found.advice for found in entry.findings if found.code.value == CODE)
     assert entry.reasons.count(reason) == 1
     return reason
 

@@ -99,7 +99,7 @@ def test_the_target_of_a_failed_rebuild_is_a_finding(state: dict[str, Any]) -> N
 
 def test_a_detached_replica_of_an_asynchronous_master_is_named_until_it_is_released() -> None:
     detached = server("a", "", _executed("1-3"), read_only=True, server_uuid="a")
-    assert _commands("m", _master(), detached) == [_REJOIN]
+    assert _commands("m", _master(), detached) == [_REJOIN, "forget -i a:3306"]
     assert _commands("m", _master({"gtid_purged": f"{_UUID}:1-4"}), detached) == [_REBUILD]
     assert not _commands("m", _master(has_left=True), detached)
 
@@ -122,7 +122,10 @@ def test_a_successor_that_still_has_its_channel_is_told_to_remove_it() -> None:
 def test_writes_after_the_masters_last_poll_do_not_cause_rebuild_advice() -> None:
     detached = server("a", "", _executed("1-6"), read_only=True, server_uuid="a")
     blocked = {**LOST, "last_check_outcome": CheckOutcome.SILENT}
-    assert _commands("m", _master(blocked, LOSSLESS, {"server_uuid": _UUID}), detached) == [_REJOIN]
+    assert _commands("m", _master(blocked, LOSSLESS, {"server_uuid": _UUID}), detached) == [
+        _REJOIN,
+        "forget -i a:3306",
+    ]
 
 
 @pytest.mark.parametrize(

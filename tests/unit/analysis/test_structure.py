@@ -9,6 +9,7 @@ import pytest
 from services.analysis import AnalysisCode, AnalysisPolicy, ReplicationAnalysis, analyze
 from services.model.keys import InstanceKey
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from tests.support.findings import advice_of
 from tests.support.messages import mentions
 from tests.unit.analysis.builders import (
     CANNOT_CONNECT,
@@ -224,7 +225,7 @@ def test_a_reachable_deposed_master_is_reported_if_the_policy_asks_for_it() -> N
     (entry,) = found("1-5")
     assert entry.analyzed_instance_key == old_key
     assert entry.text == "DeposedMasterStructureWarning"
-    advice = dict(entry.advice)[AnalysisCode.DEPOSED_MASTER]
+    advice = advice_of(entry)[AnalysisCode.DEPOSED_MASTER]
     assert mentions(advice, "`orchestray -c rejoin -i m:3306`", "a:3306") and advice in entry.reasons
     assert not entry.actionable
     (entry,) = found("1-6")

@@ -1,5 +1,6 @@
 """What a cluster's verdict says, what it leaves out, and how the log follows it."""
 
+import pickle
 import time
 from dataclasses import replace
 
@@ -9,8 +10,6 @@ from services.analysis import AnalysisCode as Code
 from services.analysis import analyze
 from services.analysis.catalog import CATALOG, Severity, severity_of
 from services.analysis.families import families_of
-from services.analysis.finding import split_message
-from services.analysis.remedies import commands_in
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.quoted_statements import without_passwords
 from services.model.records.cluster_record import NO_CLUSTER_RECORD
@@ -21,6 +20,7 @@ from services.node import finding_log
 from services.node.verdicts import remedy_checker, running_changes, verdict_of
 from services.policies.analysis import analysis_policy
 from services.recovery.failover.outlook import RecoveryBlockers, build_outlook, simulate_master_failure
+from tests.support.findings import commands_in
 from tests.unit.actors.findings_harness import UTC, inventory_with
 from tests.unit.api.memory_node import NOW, R1, R2, M, master, replica, settings
 from tests.unit.planning.builders import LOSSLESS
@@ -44,7 +44,10 @@ def verdict(*servers, deposed=(), recoveries=(), off=(), **keys):
     )
     entries = {entry.analyzed_instance_key: entry for entry in analyze(topology, policy)}
     judged = verdict_of(family, topology, entries, policy, outlook=outlook, running=running_changes(holding))
-    return list(map(remedy_checker(family, topology, configured).checked, judged.troubles))
+    findings = list(map(remedy_checker(family, topology, configured).checked, judged.troubles))
+    for finding in findings:
+        assert commands_in(pickle.loads(pickle.dumps(finding)).remedy) == commands_in(finding.remedy)
+    return findings
 
 
 def trio(top=None, first=None, **second):
@@ -212,10 +215,11 @@ def test_an_error_never_quotes_a_password(query):
     assert "s3cret" not in text and "Operation failed" in text
 
 
-def test_a_message_is_split_before_its_first_instruction():
-    assert split_message("db2: it is stuck: run `x`; then wait") == ("db2: it is stuck", "run `x`; then wait")
-    assert split_message("db2 is closed (run SET a = 0 there)") == ("db2 is closed", "run SET a = 0 there")
-    assert split_message("db2 is stuck: settings differ") == ("db2 is stuck: settings differ", "")
+def test_the_remedy_of_a_dead_master_is_the_planners():
+    banned = {"promotion_rule": "must_not", "receiver_state": ThreadState.OTHER, "last_io_errno": 2003}
+    (finding,) = verdict(*trio(DOWN, banned, **banned))
+    assert commands_in(finding.remedy) == [f"orchestray -c register-candidate -i {R1} -R neutral"]
+    assert "must_not" in finding.reason and "register-candidate" not in finding.reason
 
 
 class Log:

@@ -26,6 +26,7 @@ from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.step_kinds import StepKind
 from services.planning.writable_steps import writable_step
+from tests.support.findings import advice_of
 from tests.support.paths import ROOT
 from tests.unit.planning import builders
 from tests.unit.planning.builders import LOSSLESS, UUIDS, key
@@ -171,7 +172,7 @@ def test_a_deposed_master_is_reported_if_its_successor_has_no_replica():
         [ClusterIdentity(id="m", master_key=key("a"), deposed=frozenset({key("m")}))]
     )
     site.set("a", **DETACHED, read_only=False)
-    assert "orchestray -c rejoin" in dict(site.finding().advice)[AnalysisCode.DEPOSED_MASTER]
+    assert "orchestray -c rejoin" in advice_of(site.finding())[AnalysisCode.DEPOSED_MASTER]
     site.set("a", read_only=True)
     assert "set-writeable" in site.finding("a").reasons[-1]
 

@@ -11,6 +11,7 @@ from services.planning.fitness import closed_warning, drawbacks, mismatches
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Refusal
 from services.planning.step_kinds import StepKind
+from tests.support.findings import advice_of
 from tests.unit.planning.builders import (
     LOSSLESS,
     acknowledging,
@@ -183,7 +184,7 @@ def test_offline_mode_is_a_finding_only_on_the_master():
     site = site_with(**settings(offline_mode="ON", sync_binlog=0, sql_mode="ANSI"))
     assert not site.inventory.analysis(site.now)
     site.set("m", **OFFLINE)
-    assert "offline_mode = OFF" in dict(site.finding().advice)[AnalysisCode.CLOSED_MASTER]
+    assert "offline_mode = OFF" in advice_of(site.finding())[AnalysisCode.CLOSED_MASTER]
 
 
 @pytest.mark.parametrize(

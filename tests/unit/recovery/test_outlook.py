@@ -101,7 +101,7 @@ def test_each_setting_or_registration_that_prevents_recovery_is_listed_with_its_
 def test_maintenance_prevents_a_recovery() -> None:
     (hindrance,) = outlook_of(healthy(maintenance="ann: disk")).hindrances
     assert hindrance.effect is Effect.PREVENTS
-    assert "end-maintenance" in hindrance.why.text
+    assert "end-maintenance" in hindrance.why.fix
 
 
 def recovery(**facts: Any) -> Recovery:

@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from services.analysis.structure import ADVICE, STRUCTURE_PROBLEMS
+from services.analysis.catalog import CATALOG
+from services.analysis.structure import STRUCTURE_PROBLEMS
 from services.host.times import utc_now
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -245,4 +246,4 @@ async def test_the_headline_reports_a_cluster_that_is_not_healthy(
 
 
 def test_every_structure_finding_has_advice() -> None:
-    assert {code for code, _ in STRUCTURE_PROBLEMS} == set(ADVICE)
+    assert {code for code, _ in STRUCTURE_PROBLEMS} <= set(CATALOG)

@@ -6,8 +6,6 @@ import { Link, path } from '../../router.js';
 import { hintOf } from '../../store.js';
 import { behind, span } from '../../words.js';
 
-const HIGH_SECONDS = 10;
-
 /** Who would take over, how soon, and what would be lost. @param {{ cluster: ClusterState }} props */
 export function Heir({ cluster }) {
   const { Outcome, Name, Seconds, Loss, Reason } = cluster.Successor;
@@ -18,7 +16,7 @@ export function Heir({ cluster }) {
 
 export const Row = memo((/** @type {{ cluster: ClusterState }} */ { cluster }) => {
   const hint = hintOf(cluster), { Word, Detail, Sentence } = cluster.Protection;
-  const lag = cluster.LagSeconds, isHigh = (lag || 0) > HIGH_SECONDS;
+  const lag = cluster.LagSeconds, isHigh = cluster.IsLagging;
   const to = cluster.Rank < 2 && cluster.RecoveryUID ? path('recovery', cluster.RecoveryUID) : path('cluster', hint);
   return html`<div role="row" class=${`row tone-${cluster.Tone}${cluster.Rank < 6 ? ' wrong' : ''}${cluster.Sentence ? ' told' : ''}`} data-cluster=${hint}>
     <div role="cell" class="c-state">${mark({ name: cluster.Tone })}<span>${cluster.State}</span></div>
