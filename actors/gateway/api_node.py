@@ -28,6 +28,7 @@ from services.host.times import utc_now
 from services.integrations.publish.masters import masters_to_publish
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.replication_logins import LoginTest
 from services.model.request_errors import NodeError, NotLeaderError, OperationRunningError, UnavailableError
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
@@ -161,7 +162,7 @@ class ApiNode:
             problems.append(f"no news from the topology actor for {silent:.0f} s")
         if self._shown.store_error:
             problems.append(self._shown.store_error)
-        return self._status.status(problems, self._shown.warnings)
+        return self._status.status(problems, self._shown.warnings, self._shown.store_error)
 
     def acting(self) -> LeaderInfo:
         return self._status.acting()
@@ -224,6 +225,12 @@ class ApiNode:
 
     async def count_clients(self, key: InstanceKey, with_idle: bool = False) -> int:
         return await self._topology.count_clients(key, with_idle)
+
+    async def test_replication_login(self, key: InstanceKey) -> LoginTest:
+        self._require_leader()
+        result = await self._topology.test_replication_login(key)
+        await self._catch_up()
+        return result
 
     async def hostname_resolves(self) -> dict[str, tuple[str, int]]:
         return await self._topology.hostname_resolves()

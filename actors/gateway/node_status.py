@@ -12,6 +12,7 @@ from services.host.clock import boottime
 from services.host.times import utc_now
 from services.leadership.raft.from_settings import raft_config
 from services.leadership.raft.status import CANDIDATE, Member, MemberStatus
+from services.model.node_fault import STORE, NodeFault
 from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
@@ -112,7 +113,9 @@ class StatusTracker:
             unready=problem,
         )
 
-    def status(self, problems: list[str], warnings: tuple[str, ...] = ()) -> NodeStatus:
+    def status(
+        self, problems: list[str], warnings: tuple[str, ...] = (), store_error: str = ""
+    ) -> NodeStatus:
         """Return the node's status, adding ``problems`` and ``warnings`` to those from the Leader."""
         silent = boottime() - self._lead_at
         if silent > STALE_SECONDS:
@@ -133,7 +136,12 @@ class StatusTracker:
             first_seen_active=self._began,
             last_seen_active=utc_now(),
         )
+        faults = [warning for warning in warnings if isinstance(warning, NodeFault)]
+        if store_error := store_error or ("" if raft else self._lead.error):
+            text = f"the store does not work, and a failover cannot start without it: {store_error}"
+            faults.append(NodeFault(text, "free space on its disk, or repair the backend", kind=STORE))
         return NodeStatus(
+            faults=tuple(faults),
             hostname=self._spec.hostname,
             token=self._spec.token,
             app_version=VERSION,

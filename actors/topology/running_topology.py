@@ -34,6 +34,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
 from services.monitoring.fast_polling import FastPollSelector
 from services.monitoring.inventory import Inventory
+from services.monitoring.silent_receivers import SilentReceivers
 from services.monitoring.store_sync import StoreSync
 from services.mysql.catalog import is_known_empty
 from services.node.finding_log import FindingLog
@@ -42,6 +43,7 @@ from services.node.health_warnings import collect_warnings
 from services.node.leader_handover import LeaderHandover
 from services.node.log_copies import LogForwarder
 from services.node.login_checks import LoginChecks
+from services.node.readiness_tests import ReadinessTests
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
 from services.node.verdicts import read_stored_blockers
@@ -82,6 +84,8 @@ class RunningTopology:
         store_sync = StoreSync(store, inventory, self.event, in_raft=settings.RaftEnabled)
         self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
+        self.readiness = ReadinessTests(store, inventory, lambda: self.settings, spec.hostname)
+        self._receivers = SilentReceivers()
         self._leader = LeaderClient()
         self.handover = LeaderHandover(periodic.spawn, self.event, self._send_to_leader)
         self._finding_hooks = FindingWebhooks(
@@ -143,6 +147,8 @@ class RunningTopology:
         every(1.0, self._untag_reinstalled)
         every(2.0, self._follow_credentials_files)
         every(4.0, self._check_logins)
+        every(1.0, self._test_readiness)
+        every(2.0, self._compare_positions)
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
         every(60.0, partial(servers.take_snapshots, PeriodicSnapshots(time.monotonic())))
@@ -323,6 +329,15 @@ class RunningTopology:
             key for key in inventory.watched if inventory.instances[key].last_check_outcome is CheckOutcome.OK
         ]
         await self._logins.run(up, login(self.settings))
+
+    async def _test_readiness(self) -> None:
+        store_sync = self.servers.store_sync
+        if store_sync.is_leader and not store_sync.last_error:  # a refusal must be stored
+            await self.servers.inventory.pace.make_way()
+            await self.readiness.run_due()
+
+    async def _compare_positions(self) -> None:
+        self._receivers.update(self.servers.inventory)
 
     async def _follow_credentials_files(self) -> None:
         """Apply changed credentials files. Other edits of the configuration still wait for a reload."""

@@ -26,6 +26,7 @@ from services.host.process_lock import ProcessLock
 from services.host.tls_files import read_copies
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.replication_logins import LoginTest
 from services.model.request_errors import UnavailableError
 from services.monitoring.transport.report_exchange import decode_reports
 from services.node.cluster_views import view_of
@@ -220,6 +221,12 @@ class TopologyActor:
 
     async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
         return await self._running.servers.read_setup(key)
+
+    async def test_replication_login(self, key: InstanceKey) -> LoginTest:
+        """Test the logins of a server's cluster now, and apply the result."""
+        result = await self._running.readiness.test_now(key)
+        await self._running.servers.synchronise()
+        return result
 
     async def unrouted(self, keys: frozenset[InstanceKey]) -> None:
         """Record which servers HAProxy's writer checks do not name."""

@@ -28,6 +28,8 @@ _NO_BREAK = "\0"
 
 def _cluster_status(cluster: Any) -> int:
     status = _STATUS_BY_SEVERITY[cluster["Severity"]]
+    if cluster.get("HasNodeFault") and status != _CRITICAL:
+        return UNKNOWN
     return UNKNOWN if status == _OK and cluster["State"] == "Unknown" else status
 
 
@@ -36,6 +38,8 @@ def status_of(reply: Any) -> int:
     statuses = set(map(_cluster_status, [reply["Cluster"]] if "Cluster" in reply else reply["Clusters"]))
     if not statuses or not reply["Standing"]["IsHealthy"]:
         statuses.add(UNKNOWN)
+    if reply["Standing"].get("Faults") and _CRITICAL not in statuses:
+        return UNKNOWN
     return next(status for status in (_CRITICAL, _WARNING, UNKNOWN, _OK) if status in statuses)
 
 
@@ -54,6 +58,9 @@ class VerdictPrinter:
         if not standing["IsHealthy"]:
             yield ""
             yield from self._prose(f"This may be out of date. The node is not healthy: {standing['Error']}")
+        for fault in standing.get("Faults", ()):
+            yield ""
+            yield from self._prose(f"The node {standing['Node']} has a fault: {fault}")
 
     def _badge(self, word: str) -> str:
         return f"\x1b[{_COLOURS[word]}m{word:<8}\x1b[0m" if self.has_colour else f"{word:<8}"
@@ -96,6 +103,8 @@ class VerdictPrinter:
         if cluster["RecoveryUID"]:
             yield f"To review the recovery: orchestray explain {one_line(cluster['RecoveryUID'])}"
         if cluster["State"] not in ("No master", "Recovering"):
+            if untested := cluster.get("Untested"):
+                yield from self._prose(f"Not tested: {'; '.join(untested)}")
             yield from self._prose(f"If the master died: {_outlook_of(cluster)}")
 
     def _finding(self, finding: Any) -> Iterator[str]:

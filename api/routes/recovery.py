@@ -245,6 +245,16 @@ async def end_deposal(call: ToCall, host: str, port: str) -> Response:
     return call.ok(f"{key} is no longer deposed", key_to_wire(key))
 
 
+@route(changes, "test-replication-login/:host/:port", reply=Enveloped(Key))
+async def test_replication_login(call: ToCall, host: str, port: str) -> Response:
+    """Test now whether the cluster's next master would accept its replicas, even after a refusal."""
+    result = await call.node.test_replication_login(call.server(host, port).key)
+    if result.failure:
+        return call.error(f"{result.failure}: {result.fix}")
+    message = "; ".join(result.untested) or f"the replicas of {result.master} could log in to its successor"
+    return call.ok(message, key_to_wire(result.master))
+
+
 @route(changes, "follow-promotion/:host/:port/:new_host/:new_port", reply=Enveloped(Key))
 async def follow_promotion(call: ToCall, host: str, port: str, new_host: str, new_port: str) -> Response:
     """Record a manual promotion and depose the old master. orchestrator has no such route."""

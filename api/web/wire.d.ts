@@ -23,6 +23,7 @@ interface Standing {
   Term: number;
   IsHealthy: boolean;
   Error: string;
+  Faults: string[];
   Warnings: string[];
   RecoveriesEnabled: boolean;
   RecoveriesOff: string;
@@ -56,6 +57,8 @@ interface ClusterState {
   LagTrend: (number | null)[];
   Protection: Protection;
   Successor: Successor;
+  Untested: string[];
+  HasNodeFault: boolean;
   CandidateKey: Key;
   CandidateName: string;
   IsBlocked: boolean;

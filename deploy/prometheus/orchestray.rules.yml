@@ -33,8 +33,37 @@ groups:
           summary: "{{ $value }} nodes act, and there should be one"
           description: "Without an acting node no failed master is replaced. See /api/health on each node."
 
+      - alert: OrchestrayCannotFailOver
+        expr: max by (job, fault, meaning) (orchestray_node_fault)
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "orchestray cannot fail over: {{ $labels.meaning }}"
+          description: "`orchestray show` prints the fault and the remedy."
+
+      - alert: OrchestrayNotScraped
+        expr: absent(up{job="orchestray"}) and on () absent(orchestray_healthy)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has no orchestray target, so no other alert can fire"
+          description: "Check the job orchestray in prometheus.yml, and its service discovery."
+
+      - alert: OrchestrayTargetVanished
+        expr: >-
+          count by (job) (up{job="orchestray"})
+          < quantile_over_time(0.5, count by (job) (up{job="orchestray"})[2h:1m])
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus scrapes fewer orchestray nodes than before: {{ $value }}"
+          description: "Check the job's targets. If you have removed a node, this ends within an hour."
+
       - alert: OrchestrayWarnings
-        expr: orchestray_warnings > 0
+        expr: orchestray_warnings > 0 unless on (job) orchestray_node_fault
         for: 5m
         labels:
           severity: warning

@@ -166,10 +166,11 @@ _ROWS = (
     ),
     (
         _Code.REPLICA_DOWN, _SERVER, "A replica or group member cannot be checked.",
-        "Start it, or `forget` it.",
+        "Start it, or `retire` it.",
     ),
     (
-        _Code.REPLICA_FAILED, _SERVER, "A replication thread has an error, or waits for disk space.",
+        _Code.REPLICA_FAILED, _SERVER,
+        "A replication thread has an error, receives nothing, or waits for disk space.",
         Prose("If its data differs: ", _REBUILD, ". Otherwise correct the cause, and run ",
               Command("start-replica")),
     ),
@@ -305,6 +306,11 @@ _ROWS = (
         _Code.FAILOVER_BLOCKS_WRITES, _FAILOVER,
         "If the master died, its successor's commits would wait for a semi-sync replica.",
         "Repair or add a replica, or set `OnLastReplicaLost` to `continue`.",
+    ),
+    (
+        _Code.REPLICATION_LOGIN, _FAILOVER,
+        "If the master died, the replicas could not log in to its successor.",
+        Prose("Correct the account or the channels, then ", Command("test-replication-login")),
     ),
     (
         _Code.UNROUTED_SUCCESSOR, _FAILOVER,

@@ -103,6 +103,7 @@ class AnalysisCode(str, Enum):
     UNROUTED_MASTER = "MasterNotRoutedStructureWarning"
     UNROUTED_SUCCESSOR = "SuccessorNotRoutedStructureWarning"
     RETIRED_REPLICA = "RetiredReplicaStructureWarning"
+    REPLICATION_LOGIN = "ReplicationLoginStructureWarning"
     FAILOVER_HELD_BACK = "FailoverHeldBackStructureWarning"
 
     def __str__(self) -> str:

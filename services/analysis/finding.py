@@ -23,6 +23,8 @@ class Finding:
     """The evidence, such as the server's own error message."""
     label: str = ""
     """A few words for the server's place in a tree. Without them, the code's meaning is shown."""
+    is_pending: bool = False
+    """Whether orchestray is about to handle it, so that the remedy asks for nothing."""
 
     @property
     def consequence(self) -> Consequence:

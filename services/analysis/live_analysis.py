@@ -213,6 +213,7 @@ class LiveAnalysis:
             bool(instance.seen_at),
             is_lagging(instance, self._policy),
             instance.binlog_coordinates_stale_seconds > self._policy.locked_semi_sync_seconds,
+            bool(instance.departures and instance.binlog_coordinates_stale_seconds),
             has_just_started(instance),
             (instance.effective_lag or 0) > self._policy.reasonable_replication_lag_seconds,
             _own_gtids(instance.gtid_binlog_state, instance.server_id) if instance.is_replica else [],

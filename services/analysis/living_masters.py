@@ -46,15 +46,19 @@ def _is_responding(f: Facts) -> bool:
 
 
 def _refuses_connections(f: Facts) -> bool:
-    """Return whether the master refuses orchestray, a replica or (except on MariaDB) any other client."""
+    """Return whether the master refuses orchestray, a replica or any other client."""
     if not f.is_valid:
         refused = f.answers_with_error and f.instance.last_check_errno == _TOO_MANY_CONNECTIONS
     else:
-        refused = f.instance.is_refusing_connections or any(
-            replica.is_last_check_valid
-            and replica.receiver_state is not ThreadState.RUNNING
-            and replica.last_io_errno == _TOO_MANY_CONNECTIONS
-            for replica in f.replicas
+        refused = (
+            f.instance.is_refusing_connections
+            or f.instance.is_at_connection_limit
+            or any(
+                replica.is_last_check_valid
+                and replica.receiver_state is not ThreadState.RUNNING
+                and replica.last_io_errno == _TOO_MANY_CONNECTIONS
+                for replica in f.replicas
+            )
         )
     return f.is_master and refused
 
@@ -101,6 +105,22 @@ def _acknowledgement_advice(f: Facts) -> Advice:
     )
 
 
+def _lock_advice(f: Facts) -> Advice:
+    cause, holder = (
+        f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK",
+        f.stuck and f.stuck.holder,
+    )
+    if not holder:
+        return Advice(cause, "wait for its release, or kill the connection that holds it")
+    if not holder.session:
+        return Advice(
+            f"{cause}; its holder is among {holder.text}", "wait for its release, or kill the holder"
+        )
+    return Advice(
+        f"{cause}, behind {holder.text}", f"wait for it, or run KILL {holder.session} on {f.instance.key}"
+    )
+
+
 _STUCK = Problem(
     _Code.MASTER_WITH_STUCK_COMMITS,
     lambda f: _is_stuck(f, WaitCause.SERVER),
@@ -111,11 +131,21 @@ _STUCK = Problem(
 
 _RULES = (
     _Rule(
+        replace(
+            _STUCK,
+            condition=lambda f: (
+                _is_stuck(f, WaitCause.SERVER) and f.stuck is not None and f.stuck.is_disk_full
+            ),
+            description="The master's disk is full, so its commits hang",
+        ),
+        lambda f: Advice(f"{_waiters_text(f)} in COMMIT", "free space on the disk of its binary logs"),
+    ),
+    _Rule(
         _STUCK,
         lambda f: Advice(
             f"{_waiters_text(f)} in COMMIT, and no transaction has completed meanwhile: the disk is "
             "full or stalled, or a transaction is very large",
-            "check the master's error log",
+            "check the master's disks, and free space on a full one; then read its error log",
         ),
     ),
     _Rule(
@@ -134,10 +164,7 @@ _RULES = (
             description="The master is up, but its writes wait for a global read lock",
             recovery=RecoveryKind.NONE,
         ),
-        lambda f: Advice(
-            f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK",
-            "wait for its release, or kill the connection that holds it",
-        ),
+        _lock_advice,
     ),
     _Rule(
         Problem(

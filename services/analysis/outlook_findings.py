@@ -10,6 +10,7 @@ from services.analysis.codes import AnalysisCode
 from services.analysis.finding import Finding, finding_of
 from services.model.advice import Advice
 from services.model.instance import Instance
+from services.model.node_fault import LOGIN, NO_LEADER, STORE
 from services.planning.failover.survival import OutagePrediction, Outcome
 from services.planning.plan import FailoverPlan, Refusal
 
@@ -17,7 +18,9 @@ __all__ = ["NO_PROSPECT", "Holdup", "Prospect", "group_survivors", "held_back_fi
 
 _CHOSEN = frozenset({"filter", "ignored", "observe", "downtime"})
 """The kinds of holdup that an operator has configured."""
-_REPORTED_ELSEWHERE = frozenset({"replicas", "unknown", "fragment", "kind", "evidence"})
+_REPORTED_ELSEWHERE = frozenset(
+    {"replicas", "unknown", "fragment", "kind", "evidence", LOGIN, STORE, NO_LEADER}
+)
 
 
 class Holdup(NamedTuple):

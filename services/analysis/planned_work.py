@@ -25,7 +25,9 @@ _NEVER_PLANNED = frozenset(
 _DURING_A_SWITCH = frozenset({_Code.NO_WRITEABLE_MASTER, _Code.SECOND_WRITER})
 """The polls of the old and the new master can be from either side of the switch."""
 _SIGNS_OF_WRITES = (_Code.WRITABLE_REPLICA, _Code.ERRANT_GTID)
-_NOT_BY_REPLICAS = frozenset({_Code.MISSING_PRIVILEGES, _Code.FAILOVER_HELD_BACK, _Code.UNROUTED_SUCCESSOR})
+_NOT_BY_REPLICAS = frozenset(
+    {_Code.MISSING_PRIVILEGES, _Code.FAILOVER_HELD_BACK, _Code.UNROUTED_SUCCESSOR, _Code.REPLICATION_LOGIN}
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +36,8 @@ class PlannedWork:
 
     is_switching: bool = False
     """Whether a takeover or a failover is changing the roles of the servers."""
+    is_automatic: bool = False
+    """Whether a leader may change the cluster by itself."""
     subjects: frozenset[InstanceKey] = frozenset()
     """The servers that are being moved, rejoined or rebuilt."""
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from services.model.addresses import match_nothing
+from services.model.cluster import Cluster
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.keys import InstanceKey
 from services.planning.compatibility import ReplicationPolicy
@@ -47,12 +48,25 @@ class AnalysisPolicy:
     """Returns whether a reachable deposed master is reported in the given cluster (``RejoinPolicy``)."""
     has_rebuild_hook: Callable[[str, str], bool] = match_nothing
     """Returns whether the given cluster has ``RebuildProcesses``."""
+    tests_logins: Callable[[str, str], bool] = match_nothing
+    """Returns the given cluster's ``TestReplicationLogins``."""
+    rejoins: Callable[[str, str], bool] = match_nothing
+    """Returns whether the given cluster's ``RejoinPolicy`` changes servers."""
     returns_replicas: bool = False
     """Whether any cluster automatically re-points replicas that missed a failover (``RejoinPolicy``)."""
     durability: Callable[[str, str], DurabilityPolicy] = _unmanaged_policy
     replication: ReplicationPolicy = field(default_factory=ReplicationPolicy)
     processing_node_hostname: str = ""
     processing_node_token: str = ""
+
+    def tests_logins_of(self, cluster: Cluster) -> bool:
+        names = cluster.name, cluster.alias
+        return (
+            bool(cluster.id)
+            and not cluster.is_fragment
+            and self.recovers_master(*names)
+            and self.tests_logins(*names)
+        )
 
     @property
     def locked_semi_sync_seconds(self) -> int:

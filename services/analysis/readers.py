@@ -180,6 +180,8 @@ def _current_state(server: Instance, master: Instance | None, lag_seconds: int) 
         return ReadState.EXCLUDED, "not replicating"
     if server.sql_delay_seconds > lag_seconds:
         return ReadState.EXCLUDED, "delayed"
+    if server.unreceived_seconds > lag_seconds:
+        return ReadState.EXCLUDED, "receives nothing"
     lag = server.replication_lag_seconds or 0
     return (ReadState.LAGGING, f"lags by {lag} s") if lag > lag_seconds else (ReadState.SERVING, "")
 

@@ -90,7 +90,7 @@ def lost_data_warning(facts: Facts) -> Advice:
     revert = Command("force-master-failover", master.key, "--accept-loss")
     return (
         Advice(
-            f"{master.key} was restored or reinstalled, and lacks transactions that are still on {names}",
+            f"{master.key} lacks transactions that are still on {names}, as after a power loss or a restore",
             "to keep its current data, run ",
             rebuild_command(first),
         )

@@ -78,7 +78,9 @@ def blocked_commits_warning(facts: Facts, policy: DurabilityPolicy) -> Advice:
     if not facts.is_valid:
         return _cut_off_warning(facts) if is_cut_off(master, policy) else NO_ADVICE
     wanted, clients = master.required_ack_count, _max_connected_clients(facts)
-    is_blocked = clients < wanted and not facts.locks_out_replicas
+    # If only polls of the replicas deny that enough are connected, a growing binary log refutes those polls.
+    is_refuted = master.semi_sync_master_clients >= wanted and not master.binlog_coordinates_stale_seconds
+    is_blocked = clients < wanted and not (facts.locks_out_replicas or is_refuted)
     return too_few_acks_warning(master.key, wanted, clients) if is_blocked else NO_ADVICE
 
 

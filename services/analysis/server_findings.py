@@ -78,7 +78,13 @@ def unreachable_finding(server: Instance) -> Finding:
         return _disk_full_finding(server)
     label, reason, fix = failed_check(server)
     if not server.last_check_outcome.has_replied:
-        fix += Prose("; if it is gone for good, run ", Command("forget", server.key))
+        # Unlike forget, retire is refused while the replica may hold the only copy of a commit.
+        is_retirable = server.is_replica and not (
+            server.in_group or server.is_co_master or server.has_several_sources
+        )
+        fix += Prose(
+            "; if it is gone for good, run ", Command("retire" if is_retirable else "forget", server.key)
+        )
     return Finding(_Code.REPLICA_DOWN, server.key, reason, fix, server.last_check_error, label)
 
 
@@ -92,6 +98,13 @@ def replication_findings(server: Instance, topology: Topology, policy: AnalysisP
     if server.replication_group_name and (state := server.replication_group_member_state) != "ONLINE":
         text = Advice(f"{key} is {state.lower() or 'not online'} in its group")
         yield finding_of(_Code.GROUP_MEMBER_OFFLINE, key, text, label=f"group member, {state.lower()}")
+    if (silent := server.unreceived_seconds) > policy.reasonable_replication_lag_seconds:
+        reason = f"{key} has received nothing for {silent} s, although {server.master_key} has written since"
+        check = Prose(
+            "check the network and the firewall between them, and relay_log_space_limit; then run ",
+            Command("restart-replica", key),
+        )
+        yield Finding(_Code.REPLICA_FAILED, key, reason, check, label="receives nothing")
     if (lag := server.effective_lag or 0) > policy.reasonable_replication_lag_seconds:
         beyond = ", beyond its configured delay" if server.sql_delay_seconds else ""
         fix = "look for a long transaction, a lock (SHOW PROCESSLIST) or a slow disk there"

@@ -8,6 +8,7 @@ from services.analysis.facts import Facts
 from services.model.advice import NO_ADVICE, Advice
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list, pluralize
+from services.planning.failover.frozen_cluster import is_receiving
 
 __all__ = ["duplicate_server_id_warning"]
 
@@ -23,7 +24,11 @@ def duplicate_server_id_warning(facts: Facts) -> Advice:
         f"{name_list(keys)} share server_id {number}" for number, keys in by_id.items() if keys[1:]
     ]:
         return Advice(f"{'; '.join(shared)}, so a failover to one of them loses the others", _FIX)
-    known = len(source.registered_replicas) + source.unlisted_replicas <= facts.count_replicas
+    # The dump thread of a replica that has stopped or left can linger for a minute.
+    gone = {entry.key for entry in source.departures} | {
+        peer.key for peer in facts.replicas if not is_receiving(peer)
+    }
+    known = len(source.registered_replicas) + source.unlisted_replicas <= facts.count_replicas + len(gone)
     if known or not source.unlisted_replicas or source.is_unlisted_new or not facts.is_valid:
         return NO_ADVICE
     return Advice(

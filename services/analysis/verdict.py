@@ -11,11 +11,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from services.analysis.catalog import CATALOG, Consequence, Severity
-from services.analysis.codes import AnalysisCode
+from services.analysis.codes import AnalysisCode, RecoveryKind
 from services.analysis.families import Family, is_newcomer
 from services.analysis.finding import Finding, finding_of
 from services.analysis.master_findings import detached_findings, writer_findings
 from services.analysis.outlook_findings import NO_PROSPECT, Prospect, held_back_findings, successor_findings
+from services.analysis.pending_automation import is_witness_test_due, with_policy_state
 from services.analysis.planned_work import NO_WORK, PlannedWork
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis
@@ -28,6 +29,7 @@ from services.analysis.server_findings import (
     unreachable_finding,
     unverified_tables_finding,
 )
+from services.analysis.tested_readiness import login_findings
 from services.model.advice import NO_ADVICE, Advice, joined, merged
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
@@ -96,10 +98,28 @@ def judge(
             found += writer_findings(family, master, servers, topology)
         if master.is_last_check_valid and not is_offline(master):
             found += (*successor_findings(master, servers, prospect), *held_back_findings(master, prospect))
+            found += login_findings(master) if policy.tests_logins_of(family.cluster) else ()
+        entry, is_free = (
+            entries.get(master.key),
+            work.is_automatic and all(holdup.kind == "evidence" for holdup in prospect.holdups),
+        )
+        if entry is not None and is_free and is_witness_test_due(master, entry, policy):
+            found = [
+                _while_testing(finding, master) if finding.code is entry.analysis else finding
+                for finding in found
+            ]
+    if policy.rejoins(family.cluster.name, family.cluster.alias):
+        found = [with_policy_state(finding, family, topology, may_act=work.is_automatic) for finding in found]
     if is_newcomer(servers):  # no application expects it to take writes
         found = [finding for finding in found if finding.severity is not Severity.CRITICAL]
     kept = _without_redundant(found, master, servers)
     return Verdict(tuple(work.unexplained(kept, master, servers)))
+
+
+def _while_testing(finding: Finding, master: Instance) -> Finding:
+    reason = f"{failed_check(master)[1]}, and is being tested through its replicas"
+    remedy = "none yet: a failover follows within seconds if no replica can reach it either"
+    return replace(finding, reason=reason, remedy=remedy, is_pending=True)
 
 
 def _has_failure_code(entry: ReplicationAnalysis | None) -> bool:
@@ -139,7 +159,9 @@ def _failure_finding(server: Instance, entry: ReplicationAnalysis, prospect: Pro
         reason = f"{reason}, and is not recovered: {why.cause}"
     is_about_replicas = CATALOG[entry.analysis].consequence is Consequence.FAILOVER
     notes = merged((*entry.evidence, NO_ADVICE if is_about_replicas else entry.remedy))
-    advice = Advice(reason, joined((why.fix, notes.fix)))
+    # Repairing a master that is up comes before replacing it.
+    fixes = (notes.fix, why.fix) if entry.recovery is RecoveryKind.LIVING_MASTER else (why.fix, notes.fix)
+    advice = Advice(reason, joined(fixes))
     return finding_of(entry.analysis, server.key, advice, detail=notes.cause, label=label)
 
 

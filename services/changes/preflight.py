@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
+from services.changes.account_checks import AccountChecks
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.appliers import check_applier_not_blocked
@@ -16,16 +17,16 @@ from services.changes.steps.following import copy_channel
 from services.changes.steps.group_primary import check_not_locked
 from services.changes.steps.moving import check_source_caught_up, wait_until_source_has
 from services.changes.steps.relay_logs import executed_on
-from services.changes.steps.replication_account import NO_ACCOUNT, ReplicationAccount, read_account
+from services.changes.steps.replication_account import NO_ACCOUNT
 from services.changes.steps.standby_checks import compare_with_sources
 from services.changes.steps.takeover_checks import predict_takeover
 from services.model.abilities import Ability
-from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.rejoin_state import has_unreadable_relay_log
-from services.mysql.connection import Connection, Row
-from services.mysql.errors import ConnectError, MySQLError, StatementError
-from services.mysql.privileges import SHOW_GRANTS, is_granted, missing_privileges
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError
+from services.mysql.privileges import SHOW_GRANTS, missing_privileges
 from services.planning.plan import Plan, Step
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
 from services.planning.step_options import RejoinOptions, SwitchOptions, TakeoverOptions
@@ -45,76 +46,6 @@ _NEED_APPLIER = frozenset(
 """Steps that stop the SQL thread or wait for it."""
 
 
-class AccountChecks:
-    """Checks replication accounts, with at most one login attempt per account and server.
-
-    The account may be restricted to the replicas' hosts, or require their certificates. A refused login from
-    this node therefore proves something only if there is evidence that it should have worked.
-    """
-
-    def __init__(self, env: Environment) -> None:
-        self._env = env
-        self._logins: dict[tuple[InstanceKey, ReplicationAccount], asyncio.Task[str | None]] = {}
-        self.notes: set[str] = set()
-
-    async def check(
-        self, step: Step, account: ReplicationAccount, model: Instance, *, is_in_use: bool
-    ) -> None:
-        """Raise StepFailedError if the new source rejects the account. ``model`` is a reference replica."""
-        rejection = await self._login_error(step.source, account)
-        if rejection == "":
-            return
-        label = f"the replication account {account.user}"
-        if rejection and model.receiver_state is ThreadState.RUNNING and not account.certificate:
-            if await self._login_error(model.master_key, account) == "":
-                raise StepFailedError(
-                    step,
-                    f"{step.source} refuses {label} ({rejection}): configure it as on {model.master_key}",
-                )
-            if not is_in_use and await self._has_bad_credentials(account, model):
-                raise StepFailedError(
-                    step, f"{step.source} refuses {label} ({rejection}): check ReplicationCredentialsQuery"
-                )
-        self.notes.add(f"{label} was not checked on {step.source}: it cannot log in from this node")
-
-    async def _has_bad_credentials(self, account: ReplicationAccount, model: Instance) -> bool:
-        """Return whether a working replica uses a different password or connects from this node's address."""
-        in_use = await read_account(await self._env.sessions.on(model.key))
-        if in_use is not None and in_use.user == account.user and in_use.password:
-            return in_use.password != account.password
-        if model.allow_tls and (model.replication_tls.certificate or self._env.login.tls is None):
-            return False
-        source = await self._env.sessions.on(model.master_key)
-        hosts = [
-            str(row["Host"]).rpartition(":")[0]
-            for row in await source.read("SHOW PROCESSLIST")
-            if row["Id"] == source.thread_id or str(row["Command"]).startswith("Binlog Dump")
-        ]
-        return len(hosts) > 1 and len(set(hosts)) == 1
-
-    async def _login_error(self, key: InstanceKey, account: ReplicationAccount) -> str | None:
-        """Return why the server rejects the account, "" if it accepts it, or None if that is unknown."""
-        if (key, account) not in self._logins:
-            self._logins[key, account] = asyncio.ensure_future(self._log_in(key, account))
-        return await self._logins[key, account]
-
-    async def _log_in(self, key: InstanceKey, account: ReplicationAccount) -> str | None:
-        login = self._env.login.with_account(account.user, account.password)
-        timeout = self._env.timing.statement
-        try:
-            connection = await Connection.open(key, login, timeout=timeout)
-        except MySQLError as error:
-            is_denied = isinstance(error, ConnectError) and error.outcome is CheckOutcome.DENIED
-            return error.text if is_denied else None
-        try:
-            (grants,) = await connection.query(SHOW_GRANTS, timeout=timeout)
-        except MySQLError:
-            return None
-        finally:
-            await connection.close()
-        return "" if is_granted("REPLICATION SLAVE", grants) else "it lacks REPLICATION SLAVE"
-
-
 @dataclass(frozen=True, slots=True)
 class Forecast:
     failures: dict[Step, str] = field(default_factory=dict)
@@ -123,9 +54,17 @@ class Forecast:
     """Notes about risks, and about the checks that could not be performed."""
 
 
-async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> Forecast:
+async def preflight(
+    env: Environment,
+    plan: Plan,
+    cluster: Sequence[Instance],
+    accounts: AccountChecks | None,
+    *,
+    dry_run: bool,
+) -> Forecast:
+    """Check each step. Without ``accounts``, no replication account is tested."""
     env.sessions.register_instances(cluster)
-    checks = _Checks(env, plan, cluster, dry_run=dry_run)
+    checks = _Checks(env, plan, cluster, accounts, dry_run=dry_run)
     last_check = [step for step in plan.steps if step.kind is StepKind.CHECK_TAKEOVER][1:]
     steps = [step for step in plan.steps if step not in last_check]
     # These switch the channel of a shared session, so they cannot run alongside other checks.
@@ -133,7 +72,7 @@ async def preflight(env: Environment, plan: Plan, cluster: Sequence[Instance], *
     steps = [step for step in steps if step not in external]
     reasons = await asyncio.gather(*map(checks.why_it_fails, steps))
     failures = {step: why for step, why in (*external.items(), *zip(steps, reasons, strict=True)) if why}
-    return Forecast(failures, (*checks.notes, *sorted(checks.accounts.notes)))
+    return Forecast(failures, (*checks.notes, *sorted(accounts.untested if accounts else ())))
 
 
 def steps_that_may_hang(plan: Plan, cluster: Sequence[Instance]) -> set[Step]:
@@ -171,13 +110,21 @@ def _failed_applier_notes(server: Instance) -> list[str]:
 
 
 class _Checks:
-    def __init__(self, env: Environment, plan: Plan, cluster: Sequence[Instance], *, dry_run: bool) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        plan: Plan,
+        cluster: Sequence[Instance],
+        accounts: AccountChecks | None,
+        *,
+        dry_run: bool,
+    ) -> None:
         self._env, self._servers, self._dry_run = env, {server.key: server for server in cluster}, dry_run
         # These servers may only catch up while the plan runs.
         self._catching_up = {step.instance for step in plan.steps if step.kind in (*MOVING, StepKind.SWITCH)}
         self._may_hang = steps_that_may_hang(plan, cluster)
         self._grants: dict[InstanceKey, list[Row]] = {}
-        self.accounts = AccountChecks(env)
+        self._accounts = accounts
         self.notes: list[str] = []
 
     async def why_it_fails(self, step: Step) -> str:
@@ -252,19 +199,14 @@ class _Checks:
             model = step.options.template if isinstance(step.options, RejoinOptions) else step.source
             account = (await copy_channel(step, env, model, step.instance)).account
             assert account is not None
-            await self.accounts.check(step, account, self._servers[model], is_in_use=False)
-        elif step.kind in MOVING and step.starts_receiver:
-            replica = self._servers[step.instance]
-            try:
-                account = await read_account(session) or await env.replication_account(session)
-            except StatementError:
-                account = None  # a move keeps the account, so it works without ReplicationCredentialsQuery
-            if account is not None and account.user == replica.replication_user:
-                await self.accounts.check(step, account, replica, is_in_use=True)
-            else:
-                self.accounts.notes.add(
-                    f"the replication account was not checked on {step.source}: it cannot be read"
-                )
+            checks = self._accounts
+            if checks and (
+                why := await checks.check(step.source, account, self._servers[model], is_in_use=False)
+            ):
+                raise StepFailedError(step, why)
+        elif step.kind in MOVING and step.starts_receiver and self._accounts:
+            if why := await self._accounts.check_replica(step.source, self._servers[step.instance]):
+                raise StepFailedError(step, why)
         elif step.kind is StepKind.SET_ACCOUNT and await env.replication_account(session) is None:
             raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
 

@@ -177,6 +177,13 @@ class RecoveryKeys(TopologyKeys):
         unit="s",
         own=True,
     )
+    TestReplicationLogins: bool = key(
+        FLAG,
+        True,
+        "log in with the replication account, regularly and before a takeover, to test that a new master "
+        "would accept its replicas",
+        own=True,
+    )
     RejoinPolicy: str = key(
         Choice("none", "report", "auto", "rebuild"),
         "none",

@@ -26,8 +26,10 @@ from services.healing.lost_servers import Loss, find_former_cluster, find_loss, 
 from services.healing.rebuilds import Rebuilds
 from services.healing.rewind_planner import NotRewindableError, SessionsRemainError
 from services.host.times import seconds_until, utc_now
+from services.model.advice import Advice, joined
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.declined_repair import DeclinedRepair
 from services.model.records.recoveries import AuditEntry
 from services.model.rejoin_state import (
     is_restored_master,
@@ -53,6 +55,7 @@ from services.planning.rejoin.rewind import REWIND
 from services.policies.analysis import replication_policy
 from services.policies.polling import login
 from services.registrations.own_downtimes import end_downtime
+from services.store.attribute_records import DECLINED_REPAIRS
 
 __all__ = ["REJOIN_REQUESTS", "ReturningServers"]
 
@@ -189,14 +192,20 @@ class ReturningServers:
         key, loss = seen.key, await find_loss(self._store, seen) or purged
         longest_pause = float(self._settings().RecoveryRetryMaxSeconds)
         try:
-            if loss is not None and await self._apply_policy(seen, loss, lease):
+            if loss is None:
+                await self._record_decline(seen, "no failover is known to have left it behind")
+            elif await self._apply_policy(seen, loss, lease):
                 self._reported.pop(key, None)
+                if seen.declined_repair:
+                    await self._record_decline(seen, "")
         except ChangeRefusedError as error:
             if isinstance(error, RebuildPausedError):
                 longest_pause = min(longest_pause, _PAUSED_RETRY_SECONDS)
             now = (await self._observer.fresh_view_of(key)).instance(key)
             if now is None or now.master_key == seen.master_key:  # else a DBA or an earlier term moved it
                 await self._report_once(f"{key} cannot rejoin automatically: {error}", key, "")
+                (message,) = error.args
+                await self._record_decline(seen, message.cause if isinstance(message, Advice) else message)
         finally:
             self._attempts.postpone(key, longest_pause)
 
@@ -242,7 +251,7 @@ class ReturningServers:
             if master.leftover_source == server.key:  # a rejoin or rebuild would remove that channel
                 pauses = [*pauses, leftover_channel_advice(master)]
             if pauses := [*pauses, *manual_changes(server, master)]:
-                raise RebuildPausedError(f"{'; '.join(pauses)}; {advice}")
+                raise RebuildPausedError(Advice(joined(pauses), advice))
             extra = extra_transactions(server, master)
             if extra and settings.RejoinByRewind and await self._try_rewind(server, view, loss, lease):
                 return True
@@ -253,7 +262,7 @@ class ReturningServers:
                 except ChangeRefusedError as error:
                     known = replace(server, needs_accept_loss=isinstance(error, UnclonableError))
                     advice = rejoin_advice(known, master) if extra else rebuild_advice(known)
-                    raise type(error)(f"{error}; {advice}") from None
+                    raise type(error)(Advice(str(error), advice)) from None
                 return True
             # An interrupted reload has the GTIDs of a complete one, so only an operator can vouch for it.
             if not extra and not purged and not is_restored_master(server, master):
@@ -261,6 +270,12 @@ class ReturningServers:
                 self._attempts.succeeded(server.key)
                 return True
         await self._report_once(advice, server.key, view.cluster.name)
+        why = (
+            f"{policy} does not copy data"
+            if policy == "auto" and is_comparable and not mismatch
+            else "it cannot repair this"
+        )
+        await self._record_decline(server, why)
         return False
 
     async def _copy_after_failed_rewind(self, server: Instance, lease: LeaderLease) -> bool:
@@ -345,6 +360,12 @@ class ReturningServers:
             return None
         finally:
             await env.sessions.close()
+
+    async def _record_decline(self, server: Instance, why: str) -> None:
+        """Store for the server's finding why it is left to the DBA, or with "" that it no longer is."""
+        await DECLINED_REPAIRS.put(
+            self._store, str(server.key), DeclinedRepair(server.key, server.started_at, why)
+        )
 
     async def _report_once(self, text: str, key: InstanceKey, cluster: str) -> None:
         """Write an audit entry and an event, unless the message repeats the last one for this server."""

@@ -8,8 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from services.model.keys import NO_KEY, InstanceKey
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 __all__ = ["NO_ADVICE", "Advice", "Command", "Prose", "commands_of", "joined", "merged"]
 
@@ -37,7 +41,7 @@ class Prose(str):
 
     parts: tuple[str | Command, ...]
 
-    def __new__(cls, *parts: str | Command) -> Prose:
+    def __new__(cls, *parts: str | Command) -> Self:
         self = super().__new__(cls, "".join(map(str, parts)))
         self.parts = tuple(
             leaf for part in parts for leaf in (part.parts if isinstance(part, Prose) else [part])
@@ -58,10 +62,9 @@ class Advice(Prose):
     fix: Prose
     kind: str
 
-    def __new__(cls, cause: str, *fix: str | Command, kind: str = "") -> Advice:
+    def __new__(cls, cause: str, *fix: str | Command, kind: str = "") -> Self:
         remedy = Prose(*fix)
         self = super().__new__(cls, cause, ": " if cause and remedy else "", remedy)
-        assert isinstance(self, Advice)
         self.cause, self.fix, self.kind = cause, remedy, kind
         return self
 

@@ -12,6 +12,7 @@ __all__ = [
     "DISK_FULL",
     "WAITING_STATES",
     "CommitWait",
+    "LockHolder",
     "StuckCommitDetector",
     "WaitCause",
     "WaitingSession",
@@ -46,12 +47,21 @@ WAITING_STATES: Mapping[str, WaitCause] = {
 """The process list states, in lower case, in which a commit can be stuck."""
 
 
+class LockHolder(Value, frozen=True):
+    """The head of a lock's queue. ``session`` is 0 if the server only shows which sessions it may be."""
+
+    session: int
+    text: str
+
+
 class CommitWait(Value, frozen=True):
     """The number of blocked sessions and their longest wait, during which no transaction was committed."""
 
     cause: WaitCause
     sessions: int
     seconds: int
+    is_disk_full: bool = False
+    holder: LockHolder | None = None
 
 
 def is_waiting_for_ack(wait: CommitWait | None) -> bool:

@@ -18,6 +18,7 @@ from services.model.records.cluster_record import NO_CLUSTER_RECORD, ClusterKind
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.records.exposure import Exposure
+from services.model.records.replication_logins import LoginTest
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
@@ -216,6 +217,7 @@ class Instance(Value, frozen=True, kw_only=True):
     """The privileges that the account lacks for each optional feature, whether or not that is enabled."""
     lacks_clone_plugin: bool = False
 
+    is_at_connection_limit: bool = False  # only on MariaDB, which does not count these refusals
     refused_connections: int = 0
     """The number of connections refused since startup because the connection limit was reached."""
 
@@ -273,6 +275,9 @@ class Instance(Value, frozen=True, kw_only=True):
     is_half_rewound: bool = False  # tagged INCOMPLETE_REWIND
     has_skipped_transaction: bool = False  # tagged SKIPPED_TRANSACTION
     unverified_tables: str = ""  # the value of the tag UNVERIFIED_TABLES
+    login_test: LoginTest | None = None  # only on a master
+    declined_repair: str = ""  # why RejoinPolicy has left it alone
+    unreceived_seconds: int = 0  # how long its IO thread has received nothing although its source is ahead
     exposures: tuple[Exposure, ...] = ()  # its own and, on a master, those of forgotten servers
     is_retired: bool = False  # tagged RETIRED
     is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one
@@ -311,7 +316,7 @@ class Instance(Value, frozen=True, kw_only=True):
     def effective_lag(self) -> int | None:
         """Return the replication lag in seconds beyond the configured delay, or None if it is unknown."""
         lag = self.replication_lag_seconds
-        return None if lag is None else max(0, lag - self.sql_delay_seconds)
+        return None if lag is None else max(self.unreceived_seconds, lag - self.sql_delay_seconds)
 
     @property
     def may_have_other_rows(self) -> bool:

@@ -238,7 +238,8 @@ def _why_rebuild_needed(deposed: Instance, master: Instance) -> str:
     if master.executed and not deposed.executed:
         return "has no transactions, so it may have been reinstalled"
     is_restored = _lacks_own_transactions(deposed, master)
-    return "was restored or reset, and would skip the transactions that it wrote" if is_restored else ""
+    lost = "no longer has transactions that it wrote, as after a power loss or a restore, and would skip them"
+    return lost if is_restored else ""
 
 
 def written_with_id_of(server: Instance, master: Instance) -> TransactionSet:

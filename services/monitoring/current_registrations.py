@@ -10,9 +10,12 @@ from dataclasses import dataclass, field
 from services.host.times import add_seconds, seconds_until
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.declined_repair import DeclinedRepair
 from services.model.records.durability_record import NO_RECORD
 from services.model.records.exposure import Exposure
 from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
+from services.model.records.replication_logins import LoginTest
+from services.model.server_runs import is_same_run
 from services.monitoring.inventory import Inventory
 from services.store.durability_records import Records
 from services.store.registrations import RegistrationStore
@@ -51,6 +54,9 @@ class CurrentRegistrations:
     unverified: Mapping[InstanceKey, str] = field(default_factory=dict)
     """The names of the tables that a crash may have changed, by server."""
     exposures: tuple[Exposure, ...] = ()
+    login_tests: Mapping[str, LoginTest] = field(default_factory=dict)
+    """The results by cluster id."""
+    declined: tuple[DeclinedRepair, ...] = ()
     half_rewound: frozenset[InstanceKey] = frozenset()
     retired: frozenset[InstanceKey] = frozenset()
     unrouted: frozenset[InstanceKey] = frozenset()
@@ -83,7 +89,8 @@ class CurrentRegistrations:
         keys |= self.backends | differing | half_rewound | retired | self.unrouted
         unverified = {resolve(key): tables or "unknown" for key, tables in self.unverified.items()}
         exposures = self._exposures_by_server(inventory)
-        keys.update(unverified, exposures)
+        tests, declined = self._tests_by_master(inventory), self._current_declines(inventory)
+        keys.update(unverified, exposures, tests, declined)
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -98,6 +105,8 @@ class CurrentRegistrations:
                 "has_skipped_transaction": key in differing,
                 "unverified_tables": unverified.get(key, ""),
                 "exposures": exposures.get(key, ()),
+                "login_test": tests.get(key),
+                "declined_repair": declined.get(key, ""),
                 "is_half_rewound": key in half_rewound,
                 "is_retired": key in retired,
                 "is_unrouted": key in self.unrouted,
@@ -109,6 +118,21 @@ class CurrentRegistrations:
             if _differs(instance, wanted) or has_begun != (key in downtimes):
                 began = _downtime_start(downtimes[key]) if key in downtimes else None
                 inventory.set_registered(key, **wanted, downtimed_at=began)
+
+    def _tests_by_master(self, inventory: Inventory) -> dict[InstanceKey, LoginTest]:
+        tests = self.login_tests
+        clusters = inventory.topology(time.monotonic()).clusters if tests else ()
+        return {
+            tree.master_key: tests[tree.id] for tree in clusters if tree.id in tests and not tree.is_fragment
+        }
+
+    def _current_declines(self, inventory: Inventory) -> dict[InstanceKey, str]:
+        known = inventory.instances
+        return {
+            entry.server: entry.why
+            for entry in self.declined
+            if entry.server in known and is_same_run(entry.started_at, known[entry.server].started_at)
+        }
 
     def _exposures_by_server(self, inventory: Inventory) -> dict[InstanceKey, tuple[Exposure, ...]]:
         """The readers outlast a forgotten server, so its cluster's master then carries their warning."""

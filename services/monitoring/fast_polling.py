@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from heapq import nlargest
+from itertools import islice
 from operator import itemgetter
 
 from services.analysis import AnalysisCode, Emergency, RecoveryKind
@@ -15,6 +17,7 @@ _FAST_POLL_SECONDS = 60.0
 """How long a problem is polled at the fast rate before regular polling resumes."""
 _FINDINGS_MAX = 25
 """Only this many of the newest findings get fast polls, so that a mass failure cannot overload the node."""
+_RETURNING_MAX = 10
 
 
 class FastPollSelector:
@@ -41,6 +44,24 @@ class FastPollSelector:
         topology = inventory.topology(now)
         return (
             inventory.semi_sync.servers_to_poll_early(now)
+            | set(islice(_listed_but_down(inventory), _RETURNING_MAX))
             | keys
             | {replica.key for key in keys for replica in topology.replicas_of(key)}
         )
+
+
+def _listed_but_down(inventory: Inventory) -> Iterator[InstanceKey]:
+    """Yield the replicas that were down, but that a later poll of their source lists. They may be back.
+
+    A returning replica can replace its lingering entry, so the list need not have changed.
+    """
+    for replica in inventory.failing:
+        source = inventory.instances.get(replica.master_key)
+        is_down = replica.last_check_outcome.is_connection_failure
+        if (
+            source is not None
+            and is_down
+            and source.seen_at > replica.checked_at
+            and any(row.server_id == replica.server_id for row in source.registered_replicas)
+        ):
+            yield replica.key

@@ -31,6 +31,7 @@ from services.monitoring.instance_writer import InstanceWriter
 from services.monitoring.inventory import Inventory
 from services.monitoring.lost_server_downtimes import update_lost_downtimes
 from services.monitoring.measuring.samples import Samples
+from services.store.attribute_records import DECLINED_REPAIRS, LOGIN_TESTS
 from services.store.errors import StoreError
 from services.store.exposures import read_exposures
 from services.store.store import Store
@@ -212,11 +213,13 @@ class StoreSync:
         await self._store_seeds()
         store = self._store
         self._detect_replaced_store(await store.database.writes())
-        clusters, registrations, durability, tagged = await asyncio.gather(
+        clusters, registrations, durability, tagged, login_tests, declined = await asyncio.gather(
             self.clusters.read(),
             CurrentRegistrations.read(store.registrations, utc_now()),
             store.durability.load(),
             store.tags.values_of(*_EFFECTIVE_TAGS),
+            LOGIN_TESTS.read(store),
+            DECLINED_REPAIRS.read(store),
         )
         watched = () if self._in_raft else self._inventory.instances.values()
         registrations = replace(
@@ -229,6 +232,8 @@ class StoreSync:
             half_rewound=frozenset(tagged[INCOMPLETE_REWIND]),
             unverified=tagged[UNVERIFIED_TABLES],
             exposures=await read_exposures(store, tagged[EXPOSED_READERS]),
+            login_tests=login_tests,
+            declined=tuple(declined.values()),
             backends=store.database.watched_among(watched),
         )
         if self.is_leader:

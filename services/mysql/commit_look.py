@@ -9,14 +9,22 @@ from __future__ import annotations
 
 import contextlib
 import time
+from dataclasses import replace
 
 from services.model.backoff import Backoff
-from services.model.commit_wait import WAITING_STATES, CommitWait, StuckCommitDetector, WaitingSession
+from services.model.commit_wait import (
+    WAITING_STATES,
+    CommitWait,
+    StuckCommitDetector,
+    WaitCause,
+    WaitingSession,
+)
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.mysql.connection import Connection
 from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError
+from services.mysql.lock_holders import find_lock_holder
 
 __all__ = ["CommitSampler", "is_writable_master"]
 
@@ -77,6 +85,12 @@ class CommitSampler:
                 if (cause := WAITING_STATES.get(str(row["State"]).lower())) is not None
             }
             self.found = self._watch.seen(waiting, str(executed[0]["executed"] or ""), now)
+            if self.found is None or not self.found.seconds:
+                return
+            if any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions):
+                self.found = replace(self.found, is_disk_full=True)
+            elif self.found.cause is WaitCause.READ_LOCK:
+                self.found = replace(self.found, holder=await find_lock_holder(connection, timeout=timeout))
 
 
 def is_writable_master(instance: Instance) -> bool:

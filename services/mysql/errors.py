@@ -26,6 +26,7 @@ __all__ = [
     "StatementError",
     "advice_for",
     "connect_outcome",
+    "is_login_refused",
     "secret_statement",
 ]
 
@@ -37,6 +38,7 @@ _UNKNOWN_PLUGIN = 2059  # CR_AUTH_PLUGIN_CANNOT_LOAD
 _DENIED = frozenset({1044, 1045, 1130, 1251, 1524, 1698, 1862, 3118, 3159, 4151})
 """Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""
 
+_PASSWORD_EXPIRED = 1820
 _LOCKED = "the account is locked: run ALTER USER ... ACCOUNT UNLOCK"
 _PLUGINS = "for the account, use one of the authentication plugins listed in docs/start/servers.md"
 _ADVICE = {
@@ -132,3 +134,9 @@ def secret_statement() -> Iterator[None]:
             raise
         text = f"{error.text[: quote.start()]}(withheld: it may contain a password) [error {error.errno}]"
         raise StatementError(error.key, text, error.errno) from None
+
+
+def is_login_refused(error: MySQLError) -> bool:
+    """Return whether the server has refused the account, at the login or at its first statement."""
+    is_denied = isinstance(error, ConnectError) and error.outcome is CheckOutcome.DENIED
+    return is_denied or error.errno == _PASSWORD_EXPIRED

@@ -121,6 +121,9 @@ def apply_semi_sync(instance: Instance, variables: Iterable[Row], status: Iterab
         {
             "uptime_seconds": _int_value(states, "uptime"),
             "refused_connections": _int_value(states, REFUSED_CONNECTIONS.lower()),
+            "is_at_connection_limit": 0
+            < _int_value(values, "max_connections")
+            <= _int_value(states, "threads_connected"),
             "is_galera_node": is_galera(states),
             "semi_sync_available": source.source_enabled in values and replica.replica_enabled in values,
             "semi_sync_master_new_names": source is NEW_NAMES,

@@ -41,6 +41,10 @@ _PLUGIN_VARIABLES = (
     f"('group_replication_group_name', 'group_replication_single_primary_mode', '{STRICT_MODE}', "
     f"'{NEWER_SOURCE}', '{CLONE_VARIABLE}')"
 )
+_MARIADB_VARIABLES = (
+    r"SHOW GLOBAL VARIABLES WHERE Variable_name LIKE 'rpl\_semi\_sync\_%' "
+    "OR Variable_name = 'max_connections'"
+)
 _APPLIER_NAMES = (
     "replica_parallel_workers", "replica_preserve_commit_order",
     "slave_parallel_workers", "slave_preserve_commit_order", "replicate_events_marked_for_skip",
@@ -62,10 +66,11 @@ _EVENTS = (
 )
 _WITH_READERS = (
     f" OR Variable_name IN {READER_COUNTS[:2]} OR (Variable_name = '{READER_COUNTS[2]}' "
-    "AND LENGTH(Value) < 4 AND CONCAT(@@global.read_only) IN ('0', 'OFF'))"
+    "AND (LENGTH(Value) < 4 OR LPAD(Value, 6, '0') >= LPAD(@@global.max_connections, 6, '0')) "
+    "AND CONCAT(@@global.read_only) IN ('0', 'OFF'))"
 )
 """A reader that does not register changes only the last counter. That matters on a writable server, and is
-worth a process list while the server has fewer than 1,000 sessions."""
+worth a process list while the server has fewer than 1,000 sessions. It also shows a full server."""
 
 
 class Topic(str, Enum):
@@ -128,7 +133,7 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         PollQuery(Topic.CHANNELS, dialect.channels, is_vital=True, fallback=dialect.channels_on_rds),
         PollQuery(Topic.LOG, dialect.binary_log_status, is_vital=True),
         PollQuery(Topic.LOG_START, dialect.binary_log_start, is_quiet=True),
-        PollQuery(Topic.PLUGINS, SEMI_SYNC_VARIABLES if dialect.mariadb else _PLUGIN_VARIABLES),
+        PollQuery(Topic.PLUGINS, _MARIADB_VARIABLES if dialect.mariadb else _PLUGIN_VARIABLES),
         PollQuery(Topic.REGISTERED, dialect.registered_replicas),  # the process list shows replicas too
         # Runs after REGISTERED, so a replica that connects in between is counted and triggers a search.
         PollQuery(Topic.STATUS, _STATUS.format(_WITH_READERS if dialect.mariadb else "")),

@@ -18,7 +18,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery, ReportEvent
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.inventory import Inventory
-from services.node.verdicts import remedy_checker, running_changes, verdict_of
+from services.node.verdicts import may_act, remedy_checker, running_changes, verdict_of
 from services.recovery.failover.outlook import RecoveryBlockers, build_outlook
 from services.recovery.failover.outlooks import OutlookCache
 
@@ -51,7 +51,15 @@ class _ClusterLog:
             if (identity in present) != (identity in self.logged)
         ]
         self.differs_since = {identity: self.differs_since.get(identity, now) for identity in differing}
-        began, ended = [], []
+        # A finding that asked for nothing is logged again once it is left to the DBA.
+        pending = (identity for identity, finding in self.logged.items() if finding.is_pending)
+        left = {
+            identity: present[identity]
+            for identity in pending
+            if identity in present and not present[identity].is_pending
+        }
+        self.logged |= left
+        began, ended = [*left.values()], []
         for identity in differing:
             finding = present.get(identity) or self.logged[identity]
             if not _is_master_failure(finding) and now - self.differs_since[identity] < SETTLE_SECONDS:
@@ -65,7 +73,12 @@ class _ClusterLog:
 
     def is_due(self, now: float) -> bool:
         has_settled = any(now - since >= SETTLE_SECONDS for since in self.differs_since.values())
-        return has_settled or (bool(self.logged) and now - self.judged_at >= _REVISIT_SECONDS)
+        pause = (
+            SETTLE_SECONDS
+            if any(finding.is_pending for finding in self.logged.values())
+            else _REVISIT_SECONDS
+        )
+        return has_settled or (bool(self.logged) and now - self.judged_at >= pause)
 
 
 def _is_master_failure(finding: Finding) -> bool:
@@ -147,7 +160,10 @@ class FindingLog:
             supposed = await self._outlooks.predict(cluster, topology, settings)
             # The node logs a missing leader and a failed store once, not for each cluster.
             outlook = build_outlook(supposed, settings, replace(self._holding, acting="any", store_error=""))
-        verdict = verdict_of(family, topology, entries, policy, outlook=outlook, running=running)
+        is_automatic = may_act(cluster, settings, replace(self._holding, acting="any"))
+        verdict = verdict_of(
+            family, topology, entries, policy, outlook=outlook, running=running, is_automatic=is_automatic
+        )
         log = self._logs.setdefault(_name_of(family), _ClusterLog())
         present = {(finding.code, finding.server): finding for finding in verdict.findings}
         began, ended = log.changes(present, time.monotonic())

@@ -19,6 +19,7 @@ from services.analysis.readers import ReadVerdicts
 from services.config import Secret, Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.replication_logins import LoginTest
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples
@@ -101,6 +102,10 @@ class Node(Protocol):
 
     async def count_clients(self, key: InstanceKey, with_idle: bool = False) -> int:
         """Return the number of client connections that are using the server."""
+        ...
+
+    async def test_replication_login(self, key: InstanceKey) -> LoginTest:
+        """Test the logins that the next failover of the server's cluster needs."""
         ...
 
     # Forwarding of changes

@@ -7,11 +7,11 @@ import time
 from collections.abc import Collection, Iterator
 from heapq import nsmallest
 
-from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
+from services.model.node_fault import LOGIN, NodeFault
 from services.model.plurals import name_list
 from services.mysql.connection import Connection, Login
-from services.mysql.errors import ConnectError
+from services.mysql.errors import MySQLError, is_login_refused
 
 __all__ = ["LoginChecks"]
 
@@ -31,10 +31,14 @@ class LoginChecks:
 
     def warnings(self) -> Iterator[str]:
         if self._refusing:
-            yield (
+            fault = NodeFault(
                 f"the configured password no longer logs in to {name_list(sorted(self._refusing))}: "
-                "monitoring continues on open connections, but a failover would fail; correct the password"
+                "monitoring continues on open connections, but a failover would fail",
+                "correct the password, or renew or unlock the account with ALTER USER",
+                kind=LOGIN,
             )
+            fault.servers = frozenset(self._refusing)
+            yield fault
         if self._on_second:
             yield (
                 f"only the second password logs in to {name_list(sorted(self._on_second))}: finish the "
@@ -56,12 +60,12 @@ class LoginChecks:
 
     async def _test(self, key: InstanceKey, login: Login) -> None:
         try:
-            connection = await Connection.open(key, login, timeout=_LOGIN_SECONDS)
-        except ConnectError as error:
-            if error.outcome is CheckOutcome.DENIED:
+            async with await Connection.open(key, login, timeout=_LOGIN_SECONDS) as connection:
+                await connection.query("DO 1", timeout=_LOGIN_SECONDS)  # MariaDB lets an expired password in
+        except MySQLError as error:
+            if is_login_refused(error):
                 self._refusing.add(key)
                 self._on_second.discard(key)
             return
-        await connection.close()
         self._refusing.discard(key)
         (self._on_second.add if login.uses_second_password(key) else self._on_second.discard)(key)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from services.leadership.raft.status import MemberStatus
+from services.model.node_fault import NodeFault
 
 __all__ = ["LeaderInfo", "NodeIdentity", "NodeStatus"]
 
@@ -39,6 +40,8 @@ class NodeStatus:
     healthy: bool = True
     error: str = ""
     warnings: tuple[str, ...] = ()
+    faults: tuple[NodeFault, ...] = ()
+    """The errors and warnings that would make a failover by this node fail."""
     raft: MemberStatus | None = None
     """This node's status as a raft member, or None without raft."""
 

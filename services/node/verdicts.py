@@ -18,7 +18,7 @@ from services.healing.rebuild_planner import cluster_id_of_lock_key
 from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
-from services.model.topology.tree import Topology
+from services.model.topology.tree import Cluster, Topology
 from services.monitoring.inventory import Inventory
 from services.planning.operations.kinds import kind_of
 from services.policies.operations import operation_policy
@@ -26,7 +26,14 @@ from services.recovery.failover.outlook import Effect, Outlook, RecoveryBlockers
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["read_stored_blockers", "remedy_checker", "running_changes", "survey_verdict", "verdict_of"]
+__all__ = [
+    "may_act",
+    "read_stored_blockers",
+    "remedy_checker",
+    "running_changes",
+    "survey_verdict",
+    "verdict_of",
+]
 
 
 async def read_stored_blockers(store: Store) -> RecoveryBlockers:
@@ -50,6 +57,12 @@ def running_changes(holding: RecoveryBlockers) -> dict[str, list[Recovery]]:
     return running
 
 
+def may_act(cluster: Cluster, settings: Settings, holding: RecoveryBlockers) -> bool:
+    """Return whether a leader is able and allowed to change the cluster by itself."""
+    is_off = holding.enabled is False or any(switch.cluster_id in ("", cluster.id) for switch in holding.off)
+    return bool(holding.acting) and not (is_off or settings.ObserveOnly or holding.store_error)
+
+
 def verdict_of(
     family: Family,
     topology: Topology,
@@ -58,6 +71,7 @@ def verdict_of(
     *,
     outlook: Outlook | None,
     running: Mapping[str, list[Recovery]],
+    is_automatic: bool = False,
 ) -> Verdict:
     """Judge a cluster. The commands in the result have not been checked yet."""
     runs = running.get(family.cluster.id, [])
@@ -66,6 +80,7 @@ def verdict_of(
         own = family.cluster.master_key
         runs = [*runs, *(run for run in elsewhere if run.analysis_entry.analyzed_instance_key == own)]
     work = PlannedWork(
+        is_automatic=is_automatic,
         is_switching=any(run.recovery_type not in (OPERATION, NOT_MASTER_RECOVERY) for run in runs),
         subjects=frozenset(
             run.analysis_entry.analyzed_instance_key for run in runs if run.recovery_type == OPERATION

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
+from services.changes.account_checks import AccountChecks
 from services.changes.change import Change, ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State, cluster_state_key
 from services.changes.cluster_view import ClusterView
@@ -23,6 +24,7 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEntry, JournalEntry, Recovery
 from services.model.records.registrations import InstanceTag
+from services.model.records.replication_logins import Occasion
 from services.model.request_errors import NodeError
 from services.model.tags import SKIPPED_TRANSACTION
 from services.operations.progress import request_entry
@@ -126,8 +128,11 @@ class OperationChange(Change):
 
     async def check(self, env: Environment, *, dry_run: bool) -> None:
         """Verify the plan's preconditions on the live servers. Raises ChangeRefusedError."""
-        plan = self.plan
-        forecast = await preflight(env, plan, self._servers, dry_run=dry_run)
+        plan, runner, accounts = self.plan, self._runner, None
+        if runner.settings_of(self.view).TestReplicationLogins:
+            occasion = Occasion.OPERATION if self._kind.is_takeover and not dry_run else Occasion.NEWS
+            accounts = AccountChecks(env, runner.store, self.cluster_ids[0], runner.hostname, occasion)
+        forecast = await preflight(env, plan, self._servers, accounts, dry_run=dry_run)
         # Do not start a graceful takeover if any step on the old or the new master would fail.
         vital = (plan.subject, plan.successor) if self._kind.hooks is Hooks.GRACEFUL_TAKEOVER else ()
         all_fail = len(forecast.failures) == len(plan.steps)

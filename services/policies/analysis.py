@@ -59,8 +59,12 @@ def analysis_policy(settings: Settings, hostname: str = "", token: str = "") -> 
         ),
         reports_deposed=partial(_reports_deposed, settings.RejoinPolicy, settings.ClusterSettings),
         has_rebuild_hook=partial(
-            _has_rebuild_hook, bool(settings.RebuildProcesses), settings.ClusterSettings
+            _is_set, "RebuildProcesses", bool(settings.RebuildProcesses), settings.ClusterSettings
         ),
+        tests_logins=partial(
+            _is_set, "TestReplicationLogins", settings.TestReplicationLogins, settings.ClusterSettings
+        ),
+        rejoins=partial(_rejoins, settings.RejoinPolicy, settings.ClusterSettings),
         durability=partial(
             _durability, durability_policy(cast("EffectiveSettings", settings)), settings.ClusterSettings
         ),
@@ -79,8 +83,12 @@ def _reports_deposed(policy: str, by_cluster: _ByCluster, name: str, alias: str)
     return bool(cluster_overrides(by_cluster, name, alias).get("RejoinPolicy", policy) != "none")
 
 
-def _has_rebuild_hook(default: bool, by_cluster: _ByCluster, name: str, alias: str) -> bool:
-    return bool(cluster_overrides(by_cluster, name, alias).get("RebuildProcesses", default))
+def _rejoins(policy: str, by_cluster: _ByCluster, name: str, alias: str) -> bool:
+    return cluster_overrides(by_cluster, name, alias).get("RejoinPolicy", policy) in ("auto", "rebuild")
+
+
+def _is_set(key: str, default: bool, by_cluster: _ByCluster, name: str, alias: str) -> bool:
+    return bool(cluster_overrides(by_cluster, name, alias).get(key, default))
 
 
 def _durability(default: DurabilityPolicy, by_cluster: _ByCluster, name: str, alias: str) -> DurabilityPolicy:

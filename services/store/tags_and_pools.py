@@ -125,12 +125,12 @@ class AttributeStore(StorePart):
 
         await self._database.write(upsert_with_audit(ATTRIBUTES, row, audit))
 
-    async def named(self, name: str) -> tuple[HostAttribute, ...]:
-        """Return the attribute with the given name for every host that has it, sorted by host."""
+    async def named(self, name: str, host: str | None = None) -> tuple[HostAttribute, ...]:
+        """Return the attribute with the given name for one host, or for all that have it, sorted by host."""
         table = ATTRIBUTES
         statement = select(table).where(table.c.name == name).order_by(table.c.host)
         return await self._read_rows(
-            statement,
+            statement if host is None else statement.where(table.c.host == host),
             lambda row: HostAttribute(
                 hostname=row.host, name=row.name, value=row.value, submitted_at=row.submitted_at
             ),

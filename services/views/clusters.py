@@ -62,6 +62,7 @@ class ClusterFacts:
     recoveries: Sequence[Recovery]
     """The cluster's running and unacknowledged recoveries, newest first."""
     about: StatusContext
+    has_node_fault: bool = False
 
 
 def cluster_state(facts: ClusterFacts) -> State:
@@ -71,7 +72,7 @@ def cluster_state(facts: ClusterFacts) -> State:
 
 def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
     troubles, master = facts.verdict.troubles, facts.master
-    yield from _recovering_states(facts)
+    yield from () if facts.has_node_fault else _recovering_states(facts)
     if troubles and troubles[0].consequence is Consequence.NO_MASTER:
         yield _no_master_state(facts, troubles[0])
     if all(one.consequence is Consequence.FAILOVER or one.code in _AFTER_FAILOVER for one in troubles):
@@ -91,7 +92,11 @@ def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
         text = f"{facts.statuses[master.key].sentence} Automatic failover is paused."
         yield State(Health.DOWNTIME, "pause", text)
     if facts.succession.outcome == "none":
-        yield State(Health.NO_FAILOVER, "pause", f"No automatic failover: {facts.succession.reason}.")
+        yield State(
+            Health.NO_FAILOVER,
+            "warn" if facts.has_node_fault else "pause",
+            f"No automatic failover: {facts.succession.reason}.",
+        )
 
 
 def _health_of(finding: Finding) -> Health:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.families import Family, families_of
 from services.analysis.finding import Finding
+from services.analysis.tested_readiness import untested_needs
 from services.analysis.verdict import Verdict
 from services.config import Settings
 from services.host.times import utc_now
@@ -21,7 +22,7 @@ from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.node.interface import Node
-from services.node.verdicts import read_stored_blockers, remedy_checker, running_changes, verdict_of
+from services.node.verdicts import may_act, read_stored_blockers, remedy_checker, running_changes, verdict_of
 from services.planning.operations.kinds import Driver, kind_of
 from services.policies.analysis import analysis_policy
 from services.recovery.failover.outlook import FailurePrediction, Outlook, RecoveryBlockers, build_outlook
@@ -65,6 +66,7 @@ class ClusterLine:
     statuses: Mapping[InstanceKey, ServerStatus]
     state: State
     succession: FailoverPrediction
+    untested: tuple[str, ...]
     protection: Protection
     outlook: Outlook
     about: StatusContext
@@ -114,9 +116,14 @@ async def read_recovery_blockers(node: Node) -> RecoveryBlockers:
 
 
 def _with_node_state(node: Node, stored: RecoveryBlockers) -> RecoveryBlockers:
+    """Add the node's state. The faults of a follower do not count, because another node would act."""
+    status, leader = node.status(), node.acting()
+    is_follower = not status.is_leader and leader.node not in ("", leader.me)
     return replace(
         stored,
-        acting=node.acting().node,
+        acting=leader.node if status.is_leader or is_follower else "",
+        is_follower=is_follower,
+        faults=() if is_follower else status.faults,
         enabled=node.global_recoveries_enabled,
         not_acted_upon={finding.analyzed_instance_key: finding.obstacles for finding in node.analysis},
     )
@@ -151,7 +158,8 @@ class OverviewCache:
             stored = await self._current_store_data(node)
             topology, analysis, settings = node.topology, node.analysis, node.settings
             minute = int(time.time() // 60)
-            enabled, acting = node.global_recoveries_enabled, node.acting().node
+            enabled, status = node.global_recoveries_enabled, node.status()
+            acting = f"{node.acting().node} {status.is_leader} {status.faults}"
             inputs = (topology, analysis, settings, stored, minute, enabled, acting)
             if self._cached is None or not _same_inputs(inputs, self._inputs):
                 self._cached = await self._build(node, topology, analysis, stored)
@@ -219,7 +227,16 @@ class OverviewCache:
             if (family := families.get(cluster.name)) is None:
                 continue
             outlook = build_outlook(supposed, node.settings, holding)
-            verdict = verdict_of(family, topology, findings, policy, outlook=outlook, running=running)
+            is_automatic = may_act(cluster, node.settings, holding) and not outlook.node_fault
+            verdict = verdict_of(
+                family,
+                topology,
+                findings,
+                policy,
+                outlook=outlook,
+                running=running,
+                is_automatic=is_automatic,
+            )
             lines.append(
                 _build_line(
                     family,
@@ -230,6 +247,7 @@ class OverviewCache:
                     running=running.get(cluster.id, ()),
                     topology=topology,
                     past=node.past,
+                    is_testing=policy.tests_logins_of(cluster),
                     recoveries=by_cluster[cluster.id] if cluster.id else [],
                     off=next((entry for entry in holding.off if entry.cluster_id == cluster.id != ""), None),
                 )
@@ -285,6 +303,7 @@ def _build_line(
     running: Sequence[Recovery],
     topology: Topology,
     past: ReplicationHistory,
+    is_testing: bool,
     recoveries: Sequence[Recovery],
     off: RecoveriesDisabled | None,
 ) -> ClusterLine:
@@ -302,7 +321,13 @@ def _build_line(
         for server in servers
     }
     succession = predict_failover(outlook, topology, about.name, about.now)
+    if succession.outcome != "none" and any(
+        found.code is AnalysisCode.REPLICATION_LOGIN for found in verdict.troubles
+    ):
+        succession = replace(succession, outcome="loss", loss="but the replicas could not log in to it")
+    replicas = topology.replicas_of(cluster.master_key)
     facts = ClusterFacts(
+        has_node_fault=outlook.node_fault is not None,
         verdict=verdict,
         master=master,
         entry=entry,
@@ -328,7 +353,8 @@ def _build_line(
         statuses=statuses,
         state=state,
         succession=succession,
-        protection=describe_protection(master, topology.replicas_of(cluster.master_key)),
+        untested=tuple(untested_needs(master, replicas, is_testing=is_testing)) if master else (),
+        protection=describe_protection(master, replicas),
         outlook=outlook,
         about=about,
         lag_seconds=None if state.health is Health.NO_MASTER else max_lag(servers),

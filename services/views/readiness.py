@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from services.analysis import AnalysisCode
 from services.analysis.semi_sync import POLICY_PENDING
+from services.analysis.tested_readiness import untested_needs
 from services.analysis.verdict import Verdict
 from services.model.advice import joined
 from services.model.cluster import Cluster
@@ -72,7 +73,11 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     delays = [item.why.text for item in outlook.hindrances if item.effect is Effect.DELAYS]
     replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
     caveats = rehearsal.caveats if rehearsal is not None else ()
+    master = outlook.supposed.master
+    # Without a node's record of refusals, repeated checks could lock the replication account.
+    untested = "; ".join(untested_needs(master, replicas, is_testing=False)) if master else ""
     return [
+        *([f"not tested: {untested}"] if untested else []),
         *delays,
         *caveats,
         *_fitness_notes(outlook, replicas),

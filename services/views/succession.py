@@ -52,6 +52,8 @@ _NO_RECOVERY_TEXTS = {
     "filter": "automatic recovery is not configured for it",
     "observe": "ObserveOnly is set",
     "downtime": "it is in downtime",
+    "login": "orchestray's password no longer logs in",
+    "store": "orchestray's store does not work",
     "no-acting-node": "orchestray has no leader",
 }
 """A short text for each kind of `NoRecoveryReason`. The rehearsal shows the full reason and the fix."""

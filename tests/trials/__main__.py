@@ -22,6 +22,7 @@ from services.sandbox.errors import SandboxError
 from tests.trials.ailments import with_ailments
 from tests.trials.managed import as_managed
 from tests.trials.operations import with_operation
+from tests.trials.readiness_trial import with_mistake
 from tests.trials.rig import Rig
 from tests.trials.scenario import Scenario, Surroundings, scenario_of
 from tests.trials.server_settings import needs_keyring
@@ -109,6 +110,7 @@ def _report(args: argparse.Namespace, scenario: Trial, verdict: Verdict, logs: P
     replay += ["--plain"] if args.plain else []
     replay += ["--walk", "--tiers", *map(str, args.tiers)] if args.walk else []
     replay += ["--topologies"] if args.topologies else []
+    replay += ["--readiness"] if args.readiness else []
     replay += ["--managed"] if args.managed else []
     replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(args, name))]
     replay += [f"--checkout={args.checkout}"] if args.checkout else []
@@ -130,6 +132,7 @@ def _arguments() -> argparse.Namespace:
     mode(
         "--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing"
     )
+    mode("--readiness", action="store_true", help="break an account first: `show` must predict the failover")
     add("--tiers", type=int, nargs="+", choices=(1, 2, 3), default=PROMISED_TIERS, help="of walks (1 2)")
     add("--plain", action="store_true", help="without the drawn server settings, reader and ailments")
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
@@ -174,6 +177,8 @@ def _draw(seed: int, args: argparse.Namespace) -> Trial:
     if args.topologies:
         return topology_walk_of(seed)
     scenario = _as_requested(with_surroundings(scenario_of(seed)), args)
+    if args.readiness:
+        return with_mistake(scenario)
     return scenario if args.plain else with_ailments(scenario)
 
 

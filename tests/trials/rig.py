@@ -26,6 +26,7 @@ from tests.trials.console import Console, give_cpu_share
 from tests.trials.managed_trial import ManagedTrial
 from tests.trials.monitoring import LABEL_QUERY
 from tests.trials.operation_trial import OperationTrial
+from tests.trials.readiness_trial import ReadinessTrial
 from tests.trials.route import route_hook
 from tests.trials.scenario import NODE, Scenario
 from tests.trials.server_settings import needs_keyring, with_local_keyrings
@@ -129,6 +130,7 @@ class Rig:
         if needs_keyring(scenario):
             cluster.program = self._with_keyrings
         kind = OperationTrial if scenario.operation else ManagedTrial if scenario.policy else Trial
+        kind = ReadinessTrial if scenario.mistake else kind
         return kind(cluster, Console(self.node, cluster)).run(self._starting, logs, keep=keep)
 
 

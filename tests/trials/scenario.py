@@ -195,6 +195,8 @@ class Scenario:
     policy: str = ""
     """For a managed cluster, ``DurabilityPolicy`` and ``OnLastReplicaLost``, joined by a dot."""
     surroundings: Surroundings = Surroundings()
+    mistake: str = ""
+    """In a readiness trial, what happens to an account before the fault."""
     privileged: bool = False
     """The application's account has ``ALL PRIVILEGES``, so MariaDB's ``read_only`` does not stop it."""
 
@@ -276,6 +278,7 @@ class Scenario:
                 not replica.acknowledges
             )
         yield "privileged account" * self.privileged
+        yield self.mistake
         yield from self.surroundings.phrases()
         for event in self.history:
             before = event.before and f" from {event.before}"

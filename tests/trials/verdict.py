@@ -29,6 +29,8 @@ class Outcome(str, Enum):
     REPORTED = "committing, with a reported server left to the DBA"
     RECOVERED = "walks ended protected"
     COMMANDED = "walks ended protected after the commands that findings named"
+    READY = "were OK, and failed over without a command"
+    REMEDIED = "were not OK until their remedy, and then failed over"
     VIOLATION = "violations"
     SETUP_ERROR = "set-up errors"
 

@@ -11,6 +11,7 @@ from api.cli.client.options import OPTION_HELP
 from api.cli.main import main
 from services.analysis.catalog import CATALOG, Consequence, Severity, severity_of
 from services.analysis.codes import AnalysisCode
+from services.model.advice import commands_of
 from services.model.keys import InstanceKey
 from tests.support.paths import ROOT
 
@@ -29,7 +30,7 @@ _VERDICT_ONLY = {
     for name in (
         "ReplicaUnreachable", "ReplicaFailed", "ReplicaStopped", "ReplicaLagging", "SkippedTransaction",
         "UnverifiedTables", "ExposedReaders", "NoSuccessor", "FailoverWouldBlockWrites", "MasterNotRouted",
-        "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack",
+        "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack", "ReplicationLogin",
     )
 }  # fmt: skip
 
@@ -59,7 +60,7 @@ def runbook() -> str:
     """Return the runbook with new rows: the critical findings, and the others that a command fixes."""
     rows = {}
     for code, row in CATALOG.items():
-        if row.consequence.severity is Severity.CRITICAL or "`orchestray -c" in row.remedy:
+        if row.consequence.severity is Severity.CRITICAL or commands_of(_remedy(row)):
             rows.setdefault((row.consequence.severity, _remedy(row)), []).append(code)
     lines = ["| finding | severity | meaning | action |", "|---|---|---|---|"]
     for (severity, remedy), codes in rows.items():

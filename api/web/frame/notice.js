@@ -23,6 +23,8 @@ export function Notice() {
     shown = html`<${Mark} name="none" /><span><b>No leader. </b>No failover can run until one is elected.</span>`;
   } else if (standing && (standing.Error || !standing.IsHealthy)) {
     shown = html`<${Mark} name="warn" /><span><b>${standing.Node} is not healthy. </b><${Named} text=${standing.Error || 'What it shows may be old.'} /></span>`;
+  } else if (standing?.Faults.length) {
+    shown = html`<${Mark} name="down" /><span><b>${standing.Node} has a fault: </b><${Named} text=${standing.Faults.join('; ')} /></span>`;
   } else if (standing?.Warnings.length) {
     shown = html`<${Mark} name="warn" /><span><${Named} text=${standing.Warnings.join(' ')} /></span>`;
   }

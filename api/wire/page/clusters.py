@@ -103,6 +103,10 @@ class ClusterState(TypedDict):
     """The highest lag in each of the last 30 minutes, oldest first. Empty if there was no lag."""
     Protection: Protection
     Successor: Successor
+    Untested: list[str]
+    """What the failover needs, but could not be tested. It is no warning."""
+    HasNodeFault: bool
+    """Whether a fault of the leader, or the lack of one, would keep this cluster from failing over."""
     CandidateKey: Key
     """The best replica, even if automatic failover is disabled or blocked. The port is 0 if there is none."""
     CandidateName: str
@@ -130,6 +134,8 @@ class Standing(TypedDict):
     Term: int
     IsHealthy: bool
     Error: str
+    Faults: list[str]
+    """The errors and warnings that would make a failover by this node fail."""
     Warnings: list[str]
     RecoveriesEnabled: bool
     RecoveriesOff: str

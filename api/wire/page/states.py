@@ -21,7 +21,7 @@ from services.model.rejoin_state import errant_or_extra_gtids
 from services.node.interface import Node
 from services.planning.plan import RankingEntry
 from services.store.store import Store
-from services.views.headline import ClusterHealth, build_headline
+from services.views.headline import ClusterHealth, Headline, build_headline
 from services.views.nodes import node_display_names
 from services.views.outcomes import is_planned
 from services.views.overview import ClusterLine, Overview
@@ -54,6 +54,8 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
         for line in overview.lines
     ]
     headline = build_headline(states)
+    if overview.holding.faults and headline.tone != "down":
+        headline = Headline("down", "A failover would fail.", (), headline.detail, "(!) No failover")
     off = next((switch for switch in overview.holding.off if not switch.cluster_id), None)
     return {
         "Time": utc_now(),
@@ -62,6 +64,7 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
         "Term": acting.term,
         "IsHealthy": status.healthy,
         "Error": status.error,
+        "Faults": list(status.faults),
         "Warnings": list(status.warnings),
         "RecoveriesEnabled": node.global_recoveries_enabled,
         "RecoveriesOff": describe_recoveries_off(off),
@@ -137,6 +140,8 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
             "Sentence": protection.sentence,
         },
         "Successor": succession_to_wire(line.succession),
+        "Untested": list(line.untested),
+        "HasNodeFault": line.outlook.node_fault is not None,
         "CandidateKey": key_to_wire(line.outlook.successor),
         "CandidateName": line.about.name(line.outlook.successor),
         "IsBlocked": any(why.kind == "blocked" for why in line.outlook.prevented_by),

@@ -29,6 +29,7 @@ Report = Callable[[str], Awaitable[None]]
 """Writes one line to the audit log. Background commands may call it after the event is over."""
 
 _ASYNCHRONOUS_MAX = 50
+_REPORTED_CHARS = 400
 _SHOWN_CHARS = 200
 _MIN_SECRET_CHARS = 4
 _SPARE_SECONDS = 600.0
@@ -238,6 +239,8 @@ class _Event:
             output=output,
         )
         await self.report(note)
+        if ended.failure and (words := " ".join(output.split())):
+            return f"{ended.failure} (its output ends: {words[-_REPORTED_CHARS:]})"
         return ended.failure
 
 

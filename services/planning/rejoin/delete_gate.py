@@ -194,7 +194,7 @@ def _check_recorded_server(facts: DeleteFacts) -> str:
         return f"it is not the recorded server: it is {server.name}, but {recorded.name} was recorded"
     # A crash may remove transactions that no replica received, so compare only those that the master has.
     if forgotten := (recorded.executed & facts.master_executed) - server.executed:
-        return f"it was restored or reset: it no longer has {format_gtids(forgotten)}"
+        return f"it no longer has {format_gtids(forgotten)}, as after a power loss or a restore"
     if recorded.executed and not server.executed & facts.master_executed:
         return "it has no transaction in common with the master"
     return ""

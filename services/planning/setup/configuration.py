@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -105,7 +106,7 @@ def credentials_steps(
         yield SetupStep(Action.CONFIGURATION, text, lines=_json_lines({name: keys[name]}))
 
 
-def rebuild_script_steps(keys: Mapping[str, Any]) -> Iterator[SetupStep]:
+def rebuild_script_steps(keys: Mapping[str, Any], servers: Sequence[ServerSetup]) -> Iterator[SetupStep]:
     if "RebuildProcesses" in keys:
         text = (
             "install the rebuild script on each orchestray host; it needs ssh as root to the servers, and "
@@ -113,6 +114,9 @@ def rebuild_script_steps(keys: Mapping[str, Any]) -> Iterator[SetupStep]:
         )
         lines = (f"orchestray template mariadb-rebuild >{_REBUILD_SCRIPT}", f"chmod 755 {_REBUILD_SCRIPT}")
         yield SetupStep(Action.MANUAL, text, lines=lines)
+        names = shlex.join(str(server.instance.key) for server in servers)
+        text = "test the script's access on each orchestray host, as the service's user; this changes nothing"
+        yield SetupStep(Action.MANUAL, text, lines=(f"sudo -u orchestray {_REBUILD_SCRIPT} --check {names}",))
 
 
 def _json_lines(keys: Mapping[str, Any]) -> tuple[str, ...]:

@@ -22,6 +22,7 @@ from services.config import Settings, hold_down_milliseconds, settings_for
 from services.model.advice import Advice
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.node_fault import LOGIN, NO_LEADER, STORE, NodeFault
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
@@ -87,6 +88,8 @@ class RecoveryBlockers:
     acting: str = ""
     """The name of the leader, or "" if there is no leader."""
     store_error: str = ""
+    is_follower: bool = False
+    faults: Sequence[NodeFault] = ()
     not_acted_upon: Mapping[InstanceKey, Sequence[Advice]] = field(default_factory=dict)
     """The reasons why each server that already has a problem is not being recovered."""
 
@@ -107,6 +110,10 @@ class Outlook:
     @property
     def prevented_by(self) -> tuple[NoRecoveryReason, ...]:
         return tuple(obstacle.why for obstacle in self.hindrances if obstacle.effect is Effect.PREVENTS)
+
+    @property
+    def node_fault(self) -> NoRecoveryReason | None:
+        return next((why for why in self.prevented_by if why.kind in (LOGIN, STORE, NO_LEADER)), None)
 
     @property
     def survival(self) -> tuple[OutagePrediction, ...]:
@@ -152,7 +159,11 @@ def simulate_master_failure(cluster: Cluster, topology: Topology, settings: Sett
 
 def build_outlook(supposed: FailurePrediction, settings: Settings, holding: RecoveryBlockers) -> Outlook:
     """Return the outlook with every current obstacle to the recovery, most severe first."""
-    obstacles = [*_node_blocks(holding), *_cluster_blocks(supposed, settings, holding), *supposed.lasting]
+    obstacles = [
+        *_node_blocks(supposed.cluster, holding),
+        *_cluster_blocks(supposed, settings, holding),
+        *supposed.lasting,
+    ]
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
         if not any(_is_same_reason(reason, obstacle) for obstacle in obstacles):
             obstacles.append(Obstacle(Effect.DELAYS, NoRecoveryReason("now", reason.cause, reason.fix)))
@@ -176,13 +187,16 @@ def _is_same_reason(reason: Advice, obstacle: Obstacle) -> bool:
     return reason.cause == obstacle.why.text  # missing evidence, which the analysis reports without a kind
 
 
-def _node_blocks(holding: RecoveryBlockers) -> Iterator[Obstacle]:
+def _node_blocks(cluster: Cluster, holding: RecoveryBlockers) -> Iterator[Obstacle]:
+    for fault in holding.faults:
+        if not fault.servers or not fault.servers.isdisjoint(cluster.instance_keys):
+            yield Obstacle(Effect.PREVENTS, NoRecoveryReason(fault.kind, fault.cause, fault.fix))
     if not holding.acting:
         fix = "see `Error` and `Warnings` of /api/health on each node"
-        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("no-acting-node", "there is no leader", fix))
-    if holding.store_error:
+        yield Obstacle(Effect.PREVENTS, NoRecoveryReason(NO_LEADER, "there is no leader", fix))
+    if holding.store_error and not holding.is_follower:
         text = f"the store cannot be read, and a recovery cannot start without it: {holding.store_error}"
-        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("store", text))
+        yield Obstacle(Effect.PREVENTS, NoRecoveryReason(STORE, text))
 
 
 def _cluster_blocks(

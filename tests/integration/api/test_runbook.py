@@ -31,6 +31,7 @@ ROWS = re.findall(
 )
 TESTED = {
     *("ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID"),  # integrations/test_one_verdict.py
+    "ReplicationLogin",  # monitoring/test_tested_readiness.py
     "RetiredReplica",  # routine/test_retire.py
     *("UnverifiedTables", "ExposedReaders"),  # rewind/test_hidden_differences.py
 }

@@ -14,6 +14,7 @@ from services.leadership.raft.status import MemberStatus
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.replication_logins import LoginTest
 from services.model.request_errors import RefusedError
 from services.model.topology.tree import Cluster, ClusterIdentity, Topology, TreePolicy, derive
 from services.monitoring.measuring.past import ReplicationHistory
@@ -145,6 +146,7 @@ class MemoryNode:
     def status(self) -> NodeStatus:
         own = NodeIdentity(hostname="node-1", token=TOKEN, app_version="0.1.0", db_backend="x.sqlite3")
         return NodeStatus(
+            faults=self.faults,
             hostname="node-1",
             token=TOKEN,
             app_version="0.1.0",
@@ -187,6 +189,9 @@ class MemoryNode:
 
     async def read_setup(self, key: InstanceKey) -> None:
         return None
+
+    async def test_replication_login(self, key: InstanceKey) -> LoginTest:
+        return LoginTest(master=key)
 
     async def count_clients(self, key: InstanceKey, with_idle: bool = False) -> int:
         return 0

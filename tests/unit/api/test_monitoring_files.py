@@ -19,6 +19,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from services.analysis.catalog import CATALOG
 from services.leadership.raft.status import FOLLOWER, MemberStatus
 from services.model.instance import CheckOutcome
+from services.model.node_fault import LOGIN, NodeFault
 from tests.support.hosts.certificates import Authority
 from tests.support.paths import ROOT
 from tests.unit.api.memory_node import M, MemoryNode, fleet
@@ -56,6 +57,7 @@ async def labels(node: MemoryNode, http: httpx.AsyncClient, tmp_path: Path) -> d
     )
     node.settings = replace(node.settings, SSLCAFile=str(Authority(tmp_path).file))
     node.raft = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER)
+    node.faults = (NodeFault("the password has expired", kind=LOGIN),)
     node.measured.totals.recovery("DeadMaster", "success", 0.1, {"open": 0.1})
     node.measured.totals.unacknowledged = {("DeadMaster", "success"): 1}
     await http.get("/metrics")
@@ -67,11 +69,11 @@ async def labels(node: MemoryNode, http: httpx.AsyncClient, tmp_path: Path) -> d
 
 
 async def test_every_metric_and_label_exists(labels: dict[str, set[str]]) -> None:
-    assert len(_rules()) == 10
+    assert len(_rules()) == 13
     assert len(_queries()) > 20
     for query in (*_rules(), *_queries()):
         names = set(NAME.findall(query))
-        assert names, query
+        assert names or "up{" in query, query
         assert names <= labels.keys(), query
         available = SCRAPE_LABELS.union(*(labels[name] for name in names))
         selected = re.findall(r"([a-z_]+)=~?\"|([a-z_]+)!~?\"", query)
@@ -109,7 +111,7 @@ def test_the_alert_rules_pass_promtool_check_and_test(tmp_path: Path) -> None:
 def test_each_finding_fires_one_alert_of_its_severity(tmp_path: Path) -> None:
     """Each code gets a cluster of its own. A code that no rule knows stands for a future one."""
     severities = {code.value: str(row.consequence.severity) for code, row in CATALOG.items()}
-    series, expected = [], []
+    series, expected = ['up{job="orchestray"}'], []
     for code, severity in {**severities, "FutureStructureWarning": "warning"}.items():
         cluster = f'job="orchestray", cluster="{code}"'
         series += [
@@ -128,3 +130,34 @@ def test_each_finding_fires_one_alert_of_its_severity(tmp_path: Path) -> None:
     test = tmp_path / "findings.test.yml"
     test.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case]}), encoding="utf-8")
     _run_promtool("test", "rules", test)
+
+
+@pytest.mark.parametrize(
+    ("series", "alert"),
+    [
+        ({}, "OrchestrayNotScraped"),
+        ({'up{instance="a"': "1x60", 'up{instance="b"': "1x40 stale"}, "OrchestrayTargetVanished"),
+        (
+            dict.fromkeys(
+                (
+                    'up{instance="a"',
+                    'orchestray_node_fault{fault="login"',
+                    'orchestray_warnings{instance="a"',
+                ),
+                "1x60",
+            ),
+            "OrchestrayCannotFailOver",
+        ),
+    ],
+)
+def test_a_fault_of_the_nodes_fires_one_alert(tmp_path: Path, series: dict[str, str], alert: str) -> None:
+    query, expected = "count by (alertname) (ALERTS)", [{"labels": f'{{alertname="{alert}"}}', "value": 1}]
+    case = {
+        "interval": "1m",
+        "input_series": [
+            {"series": f'{name}, job="orchestray"}}', "values": series[name]} for name in series
+        ],
+        "promql_expr_test": [{"expr": query, "eval_time": "55m", "exp_samples": expected}],
+    }
+    (tmp_path / "faults.yml").write_text(json.dumps({"rule_files": [str(RULES)], "tests": [case]}))
+    _run_promtool("test", "rules", tmp_path / "faults.yml")

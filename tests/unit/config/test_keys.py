@@ -89,6 +89,7 @@ OWN_DEFAULTS = {
     "FenceOldMasterSeconds": 86400,
     "RejoinPolicy": "none",
     "RejoinByRewind": False,
+    "TestReplicationLogins": True,
     "CloseConnectionsAfterTakeover": False,
     "CloseConnectionsAgainAfterSeconds": 0,
     "DurabilityPolicy": "unmanaged",

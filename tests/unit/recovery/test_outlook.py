@@ -11,6 +11,7 @@ import pytest
 from services.analysis import AnalysisCode
 from services.changes.reasons import NoRecoveryReason
 from services.config import Settings, from_mapping
+from services.model.advice import Advice
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
@@ -210,7 +211,7 @@ def test_transactions_that_a_replica_lacked_seconds_later_count_as_a_loss(receiv
 def test_the_obstacles_to_recovering_a_current_failure_are_listed_once() -> None:
     silent = {"last_check_outcome": CheckOutcome.REFUSED, "checked_at": 99.5, "seen_at": 98.0}
     still = snapshot(master(**silent), replica("a", **RUNNING))
-    now = {key("m"): ["a:3306 still receives"], key("a"): ["of no interest"]}
+    now = {key("m"): [Advice("a:3306 still receives")], key("a"): ["of no interest"]}
     assert hindrances_of(outlook_of(still, replace(NO_BLOCKERS, not_acted_upon=now))) == [("delays", "now")]
     reworded = NoRecoveryReason("downtime", "in other words").for_finding()
     downtimed = {key("m"): [pickle.loads(pickle.dumps(reworded))]}  # as between actors

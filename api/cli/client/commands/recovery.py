@@ -135,6 +135,12 @@ RECOVERY = (
         "Remove a replica or an old master for good: drain it, end its replication, and forget it",
         plans=True,
     ),
+    change(
+        "test-replication-login",
+        "test-replication-login/{instance}",
+        printers.message,
+        "Test now whether the cluster's next master would accept the replication account",
+    ),
     query(
         "operations",
         "operations",

@@ -41,6 +41,7 @@ export function AboutCluster({ tree: { cluster, servers }, plans, choose, center
     ${wrong.length > 0 && html`<section class="findings"><h3>What is wrong</h3>${wrong.slice(0, SHOWN).map((one) => html`<${FindingItem} key=${`${one.Code} ${idOf(one.InstanceKey)}`} finding=${one} server=${serverOf(one)} choose=${choose} />`)}
       ${cluster.CountFindings > SHOWN && html`<p class="note">${many(cluster.CountFindings - SHOWN, 'more finding')}: their servers stand out in the tree.</p>`}</section>`}
     <section class="answer"><h3>${cluster.Rank < 2 ? 'Now' : 'If the master died now'}</h3><${Heir} cluster=${cluster} />
+      ${cluster.Rank >= 2 && cluster.Untested.length > 0 && html`<p class="note">Not tested: <${Named} text=${cluster.Untested.join('; ')} />.</p>`}
       <${Link} class="more" to=${isOver ? path('recovery', cluster.RecoveryUID) : path('rehearsal', hintOf(cluster))}>${isOver ? 'See the recovery' : 'Details'}</${Link}></section>
     <${Group} title="Cluster" plans=${plans} rows=${[
       ['Protection', html`<span title=${Sentence}>${Word}${Detail && `, ${Detail}`}</span>`], ['Servers', cluster.CountInstances], ['Version', `${cluster.Flavor} ${cluster.Versions.join(', ')}`],

@@ -41,7 +41,7 @@ async def test_hooks_run_in_order_and_log_their_exit_code_and_output() -> None:
     failures, log = await run(
         "sleep 0.05; echo one", "echo two; echo err >&2; exit 3", "echo {successorHost}"
     )
-    assert failures == ("PostFailoverProcesses 2 of 3: exit code 3",)
+    assert failures == ("PostFailoverProcesses 2 of 3: exit code 3 (its output ends: two err)",)
     assert [line.partition(" in ")[0] for line in log] == [
         "PostFailoverProcesses 1 of 3 started: sleep 0.05; echo one",
         "PostFailoverProcesses 1 of 3 ended",
@@ -105,7 +105,9 @@ async def test_a_hung_hook_is_killed_with_its_children(tmp_path: Path) -> None:
         f"echo $$ >>{pids}; echo begun; wait"
     )
     failures, log = await run(command, "echo next", seconds=3)  # time to start the children on a busy machine
-    assert failures == ("PostFailoverProcesses 1 of 2: was terminated because it took longer than 3 s",)
+    assert failures == (
+        "PostFailoverProcesses 1 of 2: was terminated because it took longer than 3 s (its output ends: begun)",
+    )
     assert log[1].endswith("output: begun")
     assert log[3].endswith("output: next")
     started = [int(pid) for pid in pids.read_text().split()]

@@ -1,0 +1,223 @@
+"""Tests whether a server accepts a replication account, for a plan's preflight and for the regular tests.
+
+It logs in as a client. A second replication channel would stop the real one of a semi-sync replica.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from services.changes.environment import Environment
+from services.changes.steps.replication_account import ReplicationAccount, read_account
+from services.model.advice import NO_ADVICE, Advice
+from services.model.instance import Instance, ThreadState
+from services.model.keys import InstanceKey
+from services.model.plurals import name_list
+from services.model.records.replication_logins import LoginAttempt, LoginHistory, Occasion, password_mark
+from services.mysql.connection import Connection
+from services.mysql.errors import TLS_FAILED, ConnectError, MySQLError, StatementError, is_login_refused
+from services.mysql.privileges import SHOW_GRANTS, is_granted
+from services.store.attribute_records import LOGIN_HISTORIES
+from services.store.errors import StoreError
+from services.store.store import Store
+
+__all__ = ["AccountChecks"]
+
+_LACKS_PRIVILEGE = "it lacks REPLICATION SLAVE"
+_MAX_REPLICA_LOGINS = 10
+
+
+class AccountChecks:
+    """Checks replication accounts, with at most one login attempt per account and server.
+
+    The account may be restricted to the replicas' hosts, or require their certificates. A refused login from
+    this node therefore proves something only if there is evidence that it should have worked.
+    """
+
+    def __init__(
+        self, env: Environment, store: Store, cluster_id: str, node: str, occasion: Occasion
+    ) -> None:
+        self._env, self._store, self._cluster_id = env, store, cluster_id
+        self._node, self._occasion = node, occasion
+        self._history: LoginHistory | None = None
+        self._tried: dict[tuple[InstanceKey, ReplicationAccount], LoginAttempt | None] = {}
+        self._connections: dict[tuple[InstanceKey, str], tuple[str, ...]] = {}
+        self._lock = asyncio.Lock()
+        self.untested: set[str] = set()
+        self.is_inconclusive = False
+        """Whether a passing error kept a login from being tested."""
+
+    async def check_replica(self, source: InstanceKey, replica: Instance) -> Advice:
+        """Return why ``source`` would refuse a replica that keeps its account. Raises MySQLError."""
+        session = await self._env.sessions.on(replica.key)
+        try:
+            stored = await read_account(session)
+            account = stored or await self._env.replication_account(session)
+        except StatementError:
+            stored = account = (
+                None  # a move keeps the account, so it works without ReplicationCredentialsQuery
+            )
+        if account is None or account.user != replica.replication_user:
+            self.untested.add(f"the replication account was not checked on {source}: it cannot be read")
+            return NO_ADVICE
+        failure = await self.check(source, account, replica, is_in_use=True)
+        return failure or (NO_ADVICE if stored else await self._outdated_channels(source, account, replica))
+
+    async def check(
+        self, source: InstanceKey, account: ReplicationAccount, model: Instance, *, is_in_use: bool
+    ) -> Advice:
+        """Return why ``source`` refuses the account. ``model`` is a reference replica. Raises MySQLError."""
+        label = f"the replication account {account.user}"
+        async with self._lock:
+            try:
+                attempt = await self._attempt(source, account, model)
+                fix = (
+                    await self._fix_for(attempt, account, model, is_in_use)
+                    if attempt and attempt.error
+                    else ""
+                )
+                if attempt is not None and fix:
+                    await self._record(replace(attempt, is_failure=True))
+                    return Advice(f"{source} refuses {label} ({attempt.error})", fix)
+            except StoreError:  # without the history, a login might be one refusal too many
+                attempt = self._tried[source, account] = None
+        self.is_inconclusive |= attempt is None
+        if attempt is None or attempt.error:
+            self.untested.add(f"{label} was not checked on {source}: it cannot log in from this node")
+        return NO_ADVICE
+
+    async def _fix_for(
+        self, attempt: LoginAttempt, account: ReplicationAccount, model: Instance, is_in_use: bool
+    ) -> str:
+        """Return how to fix a refusal, or "" if nothing shows that replicas would be refused too."""
+        if attempt.is_failure or (self._node, account.user) in (await self._read_history()).accepted:
+            if attempt.error == _LACKS_PRIVILEGE:
+                return f"grant it REPLICATION SLAVE on *.* on {model.master_key}"
+            query = ", and for ReplicationCredentialsQuery" if self._env.credentials_query else ""
+            return (
+                f"correct the account with ALTER USER on {model.master_key}; or, if its password was "
+                f"changed, set the new one in the channel of each replica in turn{query}"
+            )
+        if model.receiver_state is not ThreadState.RUNNING or account.certificate:
+            return ""
+        current = await self._attempt(model.master_key, account, model)
+        if current is not None and not current.error:
+            return f"configure it as on {model.master_key}"
+        is_wrong = not is_in_use and await self._has_bad_credentials(account, model)
+        return "check ReplicationCredentialsQuery" if is_wrong else ""
+
+    async def _has_bad_credentials(self, account: ReplicationAccount, model: Instance) -> bool:
+        """Return whether a working replica uses a different password or connects from this node's address."""
+        in_use = await read_account(await self._env.sessions.on(model.key))
+        if in_use is not None and in_use.user == account.user and in_use.password:
+            return in_use.password != account.password
+        if model.allow_tls and (model.replication_tls.certificate or self._env.login.tls is None):
+            return False
+        source = await self._env.sessions.on(model.master_key)
+        hosts = [
+            str(row["Host"]).rpartition(":")[0]
+            for row in await source.read("SHOW PROCESSLIST")
+            if row["Id"] == source.thread_id or str(row["Command"]).startswith("Binlog Dump")
+        ]
+        return len(hosts) > 1 and len(set(hosts)) == 1
+
+    async def _outdated_channels(
+        self, source: InstanceKey, account: ReplicationAccount, replica: Instance
+    ) -> Advice:
+        """Find replicas that logged in before the password changed, as their channels cannot be read."""
+        current = self._tried.get((source, account))
+        if current is None or current.error or not replica.is_mariadb:  # MySQL can keep two passwords
+            return NO_ADVICE
+        # A connection had the password that worked while it was open.
+        attempts = (await self._read_history()).attempts
+        earlier = {
+            login
+            for past in attempts
+            if past.mark != current.mark and past.has_worked
+            for login in past.replica_logins
+        }
+        if not (stale := earlier.intersection(current.replica_logins)):
+            return NO_ADVICE
+        return Advice(
+            f"the password of the replication account {account.user} has changed since its connections "
+            f"from {name_list(sorted(stale))} logged in",
+            "on each replica in turn, run STOP SLAVE, CHANGE MASTER TO MASTER_PASSWORD and START SLAVE",
+        )
+
+    async def _attempt(
+        self, key: InstanceKey, account: ReplicationAccount, model: Instance
+    ) -> LoginAttempt | None:
+        """Return the result of a new login, or a refusal that stands. Return None if it is unknown."""
+        if (key, account) not in self._tried:
+            self._tried[key, account] = await self._attempt_if_due(key, account, model)
+        return self._tried[key, account]
+
+    async def _attempt_if_due(
+        self, key: InstanceKey, account: ReplicationAccount, model: Instance
+    ) -> LoginAttempt | None:
+        fresh = LoginAttempt(server=key, user=account.user, mark=password_mark(account.password))
+        past, occasion = (
+            (await self._read_history()).find(key, fresh.user, fresh.mark) or fresh,
+            self._occasion,
+        )
+        if past.is_failure and set(await self._replica_logins(model, account)) - set(past.replica_logins):
+            occasion = max(occasion, Occasion.NEWS)
+        if not past.may_repeat(occasion):
+            return past
+        try:
+            attempt = replace(fresh, error=await self._log_in(key, account, model), has_worked=True)
+        except MySQLError as error:
+            if not is_login_refused(error):
+                return None
+            attempt = replace(past, error=error.text, refusals=past.refusals + 1)
+        if attempt.refusals or model.is_mariadb:
+            attempt = replace(attempt, replica_logins=await self._replica_logins(model, account))
+        await self._record(attempt)
+        return attempt
+
+    async def _log_in(self, key: InstanceKey, account: ReplicationAccount, model: Instance) -> str:
+        """Log in with or without TLS as the replica does. Trying both would count as two failed logins."""
+        login, timeout = (
+            self._env.login.with_account(account.user, account.password),
+            self._env.timing.statement,
+        )
+        plain = replace(login, tls=None)
+        try:
+            first = replace(login, tls_always=True) if model.allow_tls or login.tls_always else plain
+            connection = await Connection.open(key, first, timeout=timeout)
+        except ConnectError as error:
+            if error.errno != TLS_FAILED or login.tls_always or model.is_polled_over_tls:
+                raise
+            connection = await Connection.open(key, plain, timeout=timeout)
+        async with connection:
+            (grants,) = await connection.query(SHOW_GRANTS, timeout=timeout)
+        return "" if is_granted("REPLICATION SLAVE", grants) else _LACKS_PRIVILEGE
+
+    async def _replica_logins(self, model: Instance, account: ReplicationAccount) -> tuple[str, ...]:
+        """Return the client addresses of the account's newest dump threads on the current source."""
+        place = model.master_key, account.user
+        if place not in self._connections:
+            try:
+                rows = await (await self._env.sessions.on(model.master_key)).read("SHOW PROCESSLIST")
+            except MySQLError:
+                rows = []
+            self._connections[place] = tuple(
+                str(row["Host"])
+                for row in sorted(rows, key=lambda row: -int(row["Id"]))
+                if row["User"] == account.user and str(row["Command"]).startswith("Binlog Dump")
+            )[:_MAX_REPLICA_LOGINS]
+        return self._connections[place]
+
+    async def _read_history(self) -> LoginHistory:
+        if self._history is None:
+            stored = await LOGIN_HISTORIES.read(self._store, self._cluster_id)
+            self._history = stored.get(self._cluster_id, LoginHistory())
+        return self._history
+
+    async def _record(self, attempt: LoginAttempt) -> None:
+        before = await self._read_history()
+        if before.with_attempt(attempt, self._node) != before:
+            self._history = None  # another test may have written in the meantime
+            self._history = (await self._read_history()).with_attempt(attempt, self._node)
+            await LOGIN_HISTORIES.put(self._store, self._cluster_id, self._history)

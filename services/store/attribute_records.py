@@ -1,0 +1,47 @@
+"""Small records that are stored as JSON in host attributes, which raft members of all releases can write."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+import msgspec
+
+from services.host.times import utc_now
+from services.model.records.declined_repair import DeclinedRepair
+from services.model.records.registrations import HostAttribute
+from services.model.records.replication_logins import LoginHistory, LoginTest
+from services.store.store import Store
+
+__all__ = ["DECLINED_REPAIRS", "LOGIN_HISTORIES", "LOGIN_TESTS", "AttributeRecords"]
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class AttributeRecords(Generic[T]):
+    """One record for each subject, such as a cluster id. The methods raise StoreError."""
+
+    name: str
+    kind: type[T]
+
+    async def read(self, store: Store, subject: str | None = None) -> dict[str, T]:
+        found = {}
+        for attribute in await store.attributes.named(self.name, subject):
+            with suppress(msgspec.DecodeError):  # a user's own attribute of that name
+                found[attribute.hostname] = msgspec.json.decode(attribute.value, type=self.kind)
+        return found
+
+    async def put(self, store: Store, subject: str, record: T) -> None:
+        """Store the record, unless it is stored already."""
+        if (await self.read(store, subject)).get(subject) != record:
+            value = msgspec.json.encode(record, enc_hook=str).decode()
+            await store.attributes.put(
+                HostAttribute(hostname=subject, name=self.name, value=value, submitted_at=utc_now())
+            )
+
+
+LOGIN_HISTORIES = AttributeRecords("replication-logins", LoginHistory)
+LOGIN_TESTS = AttributeRecords("replication-login-test", LoginTest)
+DECLINED_REPAIRS = AttributeRecords("declined-repair", DeclinedRepair)
