@@ -6,12 +6,13 @@ from collections import defaultdict
 
 from services.analysis.facts import Facts
 from services.model.advice import NO_ADVICE, Advice
+from services.model.instance import ThreadState
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list, pluralize
-from services.planning.failover.frozen_cluster import is_receiving
 
 __all__ = ["duplicate_server_id_warning"]
 
+_DISCONNECTED = ThreadState.STOPPED, ThreadState.OTHER
 _FIX = "give each a unique server_id with SET GLOBAL and in its option file, then restart its replication"
 
 
@@ -26,7 +27,9 @@ def duplicate_server_id_warning(facts: Facts) -> Advice:
         return Advice(f"{'; '.join(shared)}, so a failover to one of them loses the others", _FIX)
     # The dump thread of a replica that has stopped or left can linger for a minute.
     gone = {entry.key for entry in source.departures} | {
-        peer.key for peer in facts.replicas if not is_receiving(peer)
+        peer.key
+        for peer in facts.replicas
+        if not peer.is_last_check_valid or peer.receiver_state in _DISCONNECTED
     }
     known = len(source.registered_replicas) + source.unlisted_replicas <= facts.count_replicas + len(gone)
     if known or not source.unlisted_replicas or source.is_unlisted_new or not facts.is_valid:

@@ -54,10 +54,8 @@ class AccountChecks:
         try:
             stored = await read_account(session)
             account = stored or await self._env.replication_account(session)
-        except StatementError:
-            stored = account = (
-                None  # a move keeps the account, so it works without ReplicationCredentialsQuery
-            )
+        except StatementError:  # a move keeps the account, so it works without ReplicationCredentialsQuery
+            stored = account = None
         if account is None or account.user != replica.replication_user:
             self.untested.add(f"the replication account was not checked on {source}: it cannot be read")
             return NO_ADVICE

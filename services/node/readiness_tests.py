@@ -6,7 +6,6 @@ import asyncio
 import math
 import time
 from collections.abc import Callable
-from typing import cast
 
 from services.changes.account_checks import AccountChecks
 from services.changes.environments import dry_run_environment
@@ -19,7 +18,6 @@ from services.model.request_errors import RefusedError, UnavailableError
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.inventory import Inventory
 from services.mysql.errors import MySQLError
-from services.mysql.session import LeaderLease
 from services.recovery.failover.outlooks import OutlookCache
 from services.store.attribute_records import LOGIN_TESTS
 from services.store.errors import StoreError
@@ -35,7 +33,21 @@ _SETTLE_SECONDS = 3.0
 """A cluster is left alone for this long after a change of its servers, such as a failover."""
 _CANDIDATES, _REPLICAS = 2, 3
 """Positions decide between equal candidates, so the runner-up is tested too."""
-_NO_LEASE = cast(LeaderLease, None)  # sessions that only read never use it
+
+
+class _NoLease:
+    """A lease that has always expired, so its sessions can only read."""
+
+    setup, term, holder = "", 0, ""
+
+    def remaining_seconds(self) -> float:
+        return 0.0
+
+    def superseded(self, where: InstanceKey) -> None:
+        """Do nothing: there is no term to end."""
+
+    def rivalled(self, where: InstanceKey) -> None:
+        """Do nothing: there is no leader to pause."""
 
 
 class ReadinessTests:
@@ -104,7 +116,7 @@ class ReadinessTests:
         ]
         if not candidates or not replicas:
             raise RefusedError("nothing was tested: no replica could be promoted")
-        env = dry_run_environment(settings_for(settings, cluster.name, cluster.alias), _NO_LEASE)
+        env = dry_run_environment(settings_for(settings, cluster.name, cluster.alias), _NoLease())
         env.sessions.register_instances(replicas)
         checks = AccountChecks(env, self._store, cluster.id, self._node, occasion)
         try:

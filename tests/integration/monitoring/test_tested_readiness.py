@@ -29,11 +29,11 @@ def cluster(server_binary):
 
 def start(cluster, **settings):
     master = cluster.start_node(**{"InstancePollSeconds": 1, **settings}).wait_settled()
-    cluster.until(lambda: "has not been completed" not in shown(cluster, master), 60)
+    cluster.until(lambda: "has not been completed" not in shown(cluster, master), 15)
     return master
 
 
-def await_text(cluster, master, text, seconds=60):
+def await_text(cluster, master, text, seconds=30):
     return cluster.until(lambda: text in (output := shown(cluster, master)) and output, seconds)
 
 
@@ -84,8 +84,11 @@ def test_channels_with_the_earlier_password_are_reported_although_the_query_has_
 
 
 def test_an_account_that_never_worked_from_the_node_is_untested_and_tried_once(cluster):
+    start(cluster, TestReplicationLogins=False)
     change_password(cluster, "changed")
-    master, before = start(cluster), failed_logins(cluster)
+    cluster.reload(TestReplicationLogins=True)
+    await_text(cluster, master := cluster.master(), "cannot log in from this node")
+    before = failed_logins(cluster)
     text = shown(cluster, master)
     assert text.startswith("OK") and "cannot log in from this node" in text and "network between" in text
     cluster.reload(Debug=True)  # which repeats the test

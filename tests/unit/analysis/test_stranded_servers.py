@@ -100,7 +100,10 @@ def test_the_target_of_a_failed_rebuild_is_a_finding(state: dict[str, Any]) -> N
 def test_a_detached_replica_of_an_asynchronous_master_is_named_until_it_is_released() -> None:
     detached = server("a", "", _executed("1-3"), read_only=True, server_uuid="a")
     assert _commands("m", _master(), detached) == [_REJOIN, "forget -i a:3306"]
-    assert _commands("m", _master({"gtid_purged": f"{_UUID}:1-4"}), detached) == [_REBUILD]
+    assert _commands("m", _master({"gtid_purged": f"{_UUID}:1-4"}), detached) == [
+        _REBUILD,
+        "forget -i a:3306",
+    ]
     assert not _commands("m", _master(has_left=True), detached)
 
 

@@ -126,6 +126,7 @@ class MemoryNode:
     readers: dict = field(default_factory=dict)
     is_leader: bool = True
     error: str = ""
+    faults: tuple = ()
     events: EventLog = field(default_factory=EventLog)
     calls: list[tuple[object, ...]] = field(default_factory=list)
     fails_with: BaseException | None = None

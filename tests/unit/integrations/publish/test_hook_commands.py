@@ -106,7 +106,8 @@ async def test_a_hung_hook_is_killed_with_its_children(tmp_path: Path) -> None:
     )
     failures, log = await run(command, "echo next", seconds=3)  # time to start the children on a busy machine
     assert failures == (
-        "PostFailoverProcesses 1 of 2: was terminated because it took longer than 3 s (its output ends: begun)",
+        "PostFailoverProcesses 1 of 2: was terminated because it took longer than 3 s "
+        "(its output ends: begun)",
     )
     assert log[1].endswith("output: begun")
     assert log[3].endswith("output: next")
