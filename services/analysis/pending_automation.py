@@ -30,7 +30,7 @@ def is_witness_test_due(master: Instance, entry: ReplicationAnalysis, policy: An
         cluster.has_automated_master_recovery
         and entry.severity is Severity.CRITICAL
         and master.last_check_outcome.is_connection_failure
-        and entry.count_valid_replicating_replicas + entry.count_replicas_failing_to_connect_to_master > 0
+        and entry.count_valid_replicas > 0  # during the test, they neither replicate nor have an error
         and not (entry.actionable or entry.skippable_due_to_downtime or master.maintenance or master.in_group)
         and master.checked_at - max(master.contact_at, master.seen_at) < limit + _WITNESS_SECONDS
     )

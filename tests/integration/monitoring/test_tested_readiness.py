@@ -134,7 +134,7 @@ def test_nothing_is_asked_for_until_a_policy_declines(cluster):
         new = await_successor(cluster, old)
     cluster.until(lambda: cluster.source_of(old) == new.port)
     log = cluster.node.log_text
-    assert "is being tested" in log and "force-master-failover" not in log and "-c rejoin" not in log
+    assert "is being tested" in log and "force-master-failover" not in log and "-c rejoin" not in log, log
     successor = crash(cluster, cluster.wait_settled())
     assert "rebuild" in await_text(cluster, successor, "RejoinPolicy has declined: auto does not copy data")
 

@@ -26,6 +26,7 @@ from services.model.records.cluster_record import ClusterRecord
 from services.model.records.departure import Departure, Position
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.exposure import Exposure
+from services.model.records.replication_logins import LoginTest
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
 from services.model.topology.tree import Topology
@@ -55,6 +56,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     ).map(tuple),
     tuple[DumpThread, ...]: st.just(()),
     tuple[Exposure, ...]: st.just(()),
+    LoginTest | None: st.none(),
     tuple[tuple[str, str], ...] | None: st.none(),
     tuple[tuple[Feature, str], ...]: st.just(()),
     tuple[tuple[InstanceKey, str], ...]: st.just(()),
