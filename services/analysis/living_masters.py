@@ -106,10 +106,8 @@ def _acknowledgement_advice(f: Facts) -> Advice:
 
 
 def _lock_advice(f: Facts) -> Advice:
-    cause, holder = (
-        f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK",
-        f.stuck and f.stuck.holder,
-    )
+    cause = f"{_waiters_text(f)} for a backup lock or FLUSH TABLES WITH READ LOCK"
+    holder = f.stuck and f.stuck.holder
     if not holder:
         return Advice(cause, "wait for its release, or kill the connection that holds it")
     if not holder.session:

@@ -99,10 +99,8 @@ def judge(
         if master.is_last_check_valid and not is_offline(master):
             found += (*successor_findings(master, servers, prospect), *held_back_findings(master, prospect))
             found += login_findings(master) if policy.tests_logins_of(family.cluster) else ()
-        entry, is_free = (
-            entries.get(master.key),
-            work.is_automatic and all(holdup.kind == "evidence" for holdup in prospect.holdups),
-        )
+        entry = entries.get(master.key)
+        is_free = work.is_automatic and all(holdup.kind == "evidence" for holdup in prospect.holdups)
         if entry is not None and is_free and is_witness_test_due(master, entry, policy):
             found = [
                 _while_testing(finding, master) if finding.code is entry.analysis else finding

@@ -155,10 +155,8 @@ class AccountChecks:
         self, key: InstanceKey, account: ReplicationAccount, model: Instance
     ) -> LoginAttempt | None:
         fresh = LoginAttempt(server=key, user=account.user, mark=password_mark(account.password))
-        past, occasion = (
-            (await self._read_history()).find(key, fresh.user, fresh.mark) or fresh,
-            self._occasion,
-        )
+        past = (await self._read_history()).find(key, fresh.user, fresh.mark) or fresh
+        occasion = self._occasion
         if past.is_failure and set(await self._replica_logins(model, account)) - set(past.replica_logins):
             occasion = max(occasion, Occasion.NEWS)
         if not past.may_repeat(occasion):

@@ -94,11 +94,8 @@ class ReadinessTrial(Trial):
         findings = [finding for finding in shown["Cluster"]["Findings"] if finding["Severity"] != "info"]
         faults = shown["Standing"]["Faults"] if shown["Cluster"]["HasNodeFault"] else []
         self._note(remedy := "; ".join([*faults, *(finding["Remedy"] for finding in findings)]))
-        own, replication, statements = (
-            cluster.accounts.orchestray,
-            cluster.accounts.replication,
-            re.findall("GRANT [^;]+", remedy),
-        )
+        own, replication = cluster.accounts.orchestray, cluster.accounts.replication
+        statements = re.findall("GRANT [^;]+", remedy)
         if "renew or unlock the account" in remedy:
             statements.append(f"ALTER USER {own.user} IDENTIFIED BY '{own.password}'")
         if "grant it REPLICATION SLAVE" in remedy:

@@ -15,6 +15,7 @@ from services.model.quoted_statements import without_passwords
 from services.model.records.cluster_record import NO_CLUSTER_RECORD
 from services.model.records.recoveries import OPERATION, AnalysisEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
+from services.model.reported_replica import ReportedReplica
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.node import finding_log
 from services.node.verdicts import remedy_checker, running_changes, verdict_of
@@ -104,6 +105,7 @@ def test_the_consequence_sets_the_severity(code, severity):
         ({"replication_lag_seconds": 11}, [Code.REPLICA_LAGGING]),
         ({"replication_lag_seconds": 3605, "sql_delay_seconds": 3600}, []),
         ({"replication_lag_seconds": 3700, "sql_delay_seconds": 3600}, [Code.REPLICA_LAGGING]),
+        ({"unreceived_seconds": 11}, [Code.REPLICA_FAILED]),
         ({"read_only": False}, [Code.WRITABLE_REPLICA]),
         ({"has_skipped_transaction": True}, [Code.REPLICA_DIFFERS]),
         ({**DOWN, **DOWNTIME}, []),
@@ -220,6 +222,20 @@ def test_the_remedy_of_a_dead_master_is_the_planners():
     (finding,) = verdict(*trio(DOWN, banned, **banned))
     assert commands_in(finding.remedy) == [f"orchestray -c register-candidate -i {R1} -R neutral"]
     assert "must_not" in finding.reason and "register-candidate" not in finding.reason
+
+
+def test_a_dead_replica_is_retired_instead_of_forgotten():
+    (finding,) = verdict(*trio(**DOWN))
+    assert commands_in(finding.remedy) == [f"orchestray -c retire -i {R2}"]
+
+
+@pytest.mark.parametrize(("idle_seconds", "is_blocked"), [(0, False), (5, True)])
+def test_commits_that_finish_are_not_called_blocked(idle_seconds, is_blocked):
+    top = {**LOSSLESS, "semi_sync_master_clients": 1, "binlog_coordinates_stale_seconds": idle_seconds}
+    returned = replica(R1, M, **ACKS, **DOWN)
+    listed = ReportedReplica(server_id=returned.server_id)
+    found = verdict(master(M, **top, registered_replicas=(listed,)), returned)
+    assert any("SemiSyncCommitsBlocked" in finding.code for finding in found) is is_blocked
 
 
 class Log:
