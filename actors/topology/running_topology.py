@@ -304,7 +304,7 @@ class RunningTopology:
             *self.servers.polling.probes.warnings(),
             *self._masters.problems,
             *self._copies.problems,
-            *self._logins.warnings(),
+            *self._logins.warnings(self.servers.inventory.instances),
             *filter(None, [self._credentials_error, self.servers.store_sync.warning]),
         )
 

@@ -106,11 +106,11 @@ def judge(
                 _while_testing(finding, master) if finding.code is entry.analysis else finding
                 for finding in found
             ]
-    if policy.rejoins(family.cluster.name, family.cluster.alias):
-        found = [with_policy_state(finding, family, topology, may_act=work.is_automatic) for finding in found]
     if is_newcomer(servers):  # no application expects it to take writes
         found = [finding for finding in found if finding.severity is not Severity.CRITICAL]
     kept = _without_redundant(found, master, servers)
+    if policy.rejoins(family.cluster.name, family.cluster.alias):
+        kept = [with_policy_state(finding, family, topology, may_act=work.is_automatic) for finding in kept]
     return Verdict(tuple(work.unexplained(kept, master, servers)))
 
 

@@ -10,13 +10,20 @@ from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.steps.replication_account import ReplicationAccount, read_account
-from services.model.advice import NO_ADVICE, Advice
+from services.model.advice import NO_ADVICE, Advice, Command, Prose
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.plurals import name_list
+from services.model.plurals import name_list, pluralize
 from services.model.records.replication_logins import LoginAttempt, LoginHistory, Occasion, password_mark
 from services.mysql.connection import Connection
-from services.mysql.errors import TLS_FAILED, ConnectError, MySQLError, StatementError, is_login_refused
+from services.mysql.errors import (
+    ACCOUNT_BLOCKED,
+    TLS_FAILED,
+    ConnectError,
+    MySQLError,
+    StatementError,
+    is_login_refused,
+)
 from services.mysql.privileges import SHOW_GRANTS, is_granted
 from services.store.attribute_records import LOGIN_HISTORIES
 from services.store.errors import StoreError
@@ -26,6 +33,8 @@ __all__ = ["AccountChecks"]
 
 _LACKS_PRIVILEGE = "it lacks REPLICATION SLAVE"
 _MAX_REPLICA_LOGINS = 10
+_LIMITS = "SHOW CREATE USER CURRENT_USER(); SHOW GLOBAL VARIABLES LIKE 'max_password_errors'"
+_NO_LIMIT = 2**32 - 1
 
 
 class AccountChecks:
@@ -77,12 +86,16 @@ class AccountChecks:
                 )
                 if attempt is not None and fix:
                     await self._record(replace(attempt, is_failure=True))
+                    if self._occasion in (Occasion.NEWS, Occasion.OPERATION):  # findings name it themselves
+                        fix = Prose(f"{fix}; then run ", Command("test-replication-login", source))
                     return Advice(f"{source} refuses {label} ({attempt.error})", fix)
             except StoreError:  # without the history, a login might be one refusal too many
                 attempt = self._tried[source, account] = None
         self.is_inconclusive |= attempt is None
         if attempt is None or attempt.error:
             self.untested.add(f"{label} was not checked on {source}: it cannot log in from this node")
+        elif attempt.has_hourly_limit:
+            self.untested.add(f"{label} has an hourly limit, so it is checked again only on request")
         return NO_ADVICE
 
     async def _fix_for(
@@ -90,12 +103,16 @@ class AccountChecks:
     ) -> str:
         """Return how to fix a refusal, or "" if nothing shows that replicas would be refused too."""
         if attempt.is_failure or (self._node, account.user) in (await self._read_history()).accepted:
+            if attempt.is_blocked:
+                return f"run FLUSH LOCAL PRIVILEGES on {attempt.server}, and stop what uses a wrong password"
             if attempt.error == _LACKS_PRIVILEGE:
                 return f"grant it REPLICATION SLAVE on *.* on {model.master_key}"
             query = ", and for ReplicationCredentialsQuery" if self._env.credentials_query else ""
+            first = "check ReplicationCredentialsQuery, or " if query and not is_in_use else ""
             return (
-                f"correct the account with ALTER USER on {model.master_key}; or, if its password was "
-                f"changed, set the new one in the channel of each replica in turn{query}"
+                f"{first}correct the account with ALTER USER on {model.master_key}; or, if its password was "
+                f"changed, set the new one in the channel of each replica in turn{query} (if only the "
+                "replicas may use it now, set TestReplicationLogins to false instead)"
             )
         if model.receiver_state is not ThreadState.RUNNING or account.certificate:
             return ""
@@ -127,19 +144,13 @@ class AccountChecks:
         current = self._tried.get((source, account))
         if current is None or current.error or not replica.is_mariadb:  # MySQL can keep two passwords
             return NO_ADVICE
-        # A connection had the password that worked while it was open.
-        attempts = (await self._read_history()).attempts
-        earlier = {
-            login
-            for past in attempts
-            if past.mark != current.mark and past.has_worked
-            for login in past.replica_logins
-        }
-        if not (stale := earlier.intersection(current.replica_logins)):
+        earlier = (await self._read_history()).holders_of_other_passwords(current.mark)
+        if not (stale := earlier.intersection(await self._replica_logins(replica, account))):
             return NO_ADVICE
+        hosts = name_list(sorted({address.rpartition(":")[0] for address in stale}))
         return Advice(
-            f"the password of the replication account {account.user} has changed since its connections "
-            f"from {name_list(sorted(stale))} logged in",
+            f"the password of the replication account {account.user} has changed since "
+            f"{pluralize(len(stale), 'replica')} logged in, from {hosts}",
             "on each replica in turn, run STOP SLAVE, CHANGE MASTER TO MASTER_PASSWORD and START SLAVE",
         )
 
@@ -155,40 +166,47 @@ class AccountChecks:
         self, key: InstanceKey, account: ReplicationAccount, model: Instance
     ) -> LoginAttempt | None:
         fresh = LoginAttempt(server=key, user=account.user, mark=password_mark(account.password))
-        past = (await self._read_history()).find(key, fresh.user, fresh.mark) or fresh
-        occasion = self._occasion
+        history = await self._read_history()
+        past, occasion = history.find(key, fresh.user, fresh.mark) or fresh, self._occasion
+        if past.refusals and history.can_lock and occasion is not Occasion.REQUEST:
+            occasion = Occasion.ROUTINE
         if past.is_failure and set(await self._replica_logins(model, account)) - set(past.replica_logins):
             occasion = max(occasion, Occasion.NEWS)
         if not past.may_repeat(occasion):
             return past
         try:
-            attempt = replace(fresh, error=await self._log_in(key, account, model), has_worked=True)
+            async with await self._log_in(key, account, model) as connection:
+                attempt = await _inspect(connection, fresh, self._env.timing.statement)
         except MySQLError as error:
             if not is_login_refused(error):
-                return None
-            attempt = replace(past, error=error.text, refusals=past.refusals + 1)
-        if attempt.refusals or model.is_mariadb:
-            attempt = replace(attempt, replica_logins=await self._replica_logins(model, account))
+                return past if past.is_failure else None
+            logins = await self._replica_logins(model, account)
+            attempt = replace(
+                past,
+                error=error.text,
+                refusals=past.refusals + 1,
+                replica_logins=logins,
+                is_blocked=error.errno in ACCOUNT_BLOCKED,
+            )
+        else:
+            if model.is_mariadb:
+                others = history.holders_of_other_passwords(fresh.mark)
+                holders = set(await self._replica_logins(model, account)) - others
+                attempt = replace(attempt, holders=tuple(sorted(holders)))
         await self._record(attempt)
         return attempt
 
-    async def _log_in(self, key: InstanceKey, account: ReplicationAccount, model: Instance) -> str:
+    async def _log_in(self, key: InstanceKey, account: ReplicationAccount, model: Instance) -> Connection:
         """Log in with or without TLS as the replica does. Trying both would count as two failed logins."""
-        login, timeout = (
-            self._env.login.with_account(account.user, account.password),
-            self._env.timing.statement,
-        )
-        plain = replace(login, tls=None)
+        login = self._env.login.with_account(account.user, account.password)
+        plain, timeout = replace(login, tls=None), self._env.timing.statement
         try:
             first = replace(login, tls_always=True) if model.allow_tls or login.tls_always else plain
-            connection = await Connection.open(key, first, timeout=timeout)
+            return await Connection.open(key, first, timeout=timeout)
         except ConnectError as error:
             if error.errno != TLS_FAILED or login.tls_always or model.is_polled_over_tls:
                 raise
-            connection = await Connection.open(key, plain, timeout=timeout)
-        async with connection:
-            (grants,) = await connection.query(SHOW_GRANTS, timeout=timeout)
-        return "" if is_granted("REPLICATION SLAVE", grants) else _LACKS_PRIVILEGE
+            return await Connection.open(key, plain, timeout=timeout)
 
     async def _replica_logins(self, model: Instance, account: ReplicationAccount) -> tuple[str, ...]:
         """Return the client addresses of the account's newest dump threads on the current source."""
@@ -217,3 +235,18 @@ class AccountChecks:
             self._history = None  # another test may have written in the meantime
             self._history = (await self._read_history()).with_attempt(attempt, self._node)
             await LOGIN_HISTORIES.put(self._store, self._cluster_id, self._history)
+
+
+async def _inspect(connection: Connection, attempt: LoginAttempt, timeout: float) -> LoginAttempt:
+    """Read the privilege and the limits of the account that has logged in."""
+    (grants,) = await connection.query(SHOW_GRANTS, timeout=timeout)
+    attempt = replace(attempt, error="" if is_granted("REPLICATION SLAVE", grants) else _LACKS_PRIVILEGE)
+    try:
+        (user,), limits = await connection.query(_LIMITS, timeout=timeout)
+    except StatementError:
+        return replace(attempt, can_lock=True)
+    return replace(
+        attempt,
+        can_lock="FAILED_LOGIN_ATTEMPTS" in str(user) or any(int(row["Value"]) < _NO_LIMIT for row in limits),
+        has_hourly_limit=any(f"MAX_{kind}_PER_HOUR" in str(user) for kind in ("CONNECTIONS", "QUERIES")),
+    )

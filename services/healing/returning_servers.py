@@ -193,7 +193,7 @@ class ReturningServers:
         longest_pause = float(self._settings().RecoveryRetryMaxSeconds)
         try:
             if loss is None:
-                await self._record_decline(seen, "no failover is known to have left it behind")
+                await self._record_decline(seen, "it cannot repair this")
             elif await self._apply_policy(seen, loss, lease):
                 self._reported.pop(key, None)
                 if seen.declined_repair:

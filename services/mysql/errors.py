@@ -17,6 +17,7 @@ from services.model.keys import InstanceKey
 from services.mysql.privileges import MYSQL_READS, required_privilege
 
 __all__ = [
+    "ACCOUNT_BLOCKED",
     "AUTHENTICATION_FAILED",
     "CERTIFICATE_REFUSED",
     "TLS_FAILED",
@@ -39,6 +40,7 @@ _DENIED = frozenset({1044, 1045, 1130, 1251, 1524, 1698, 1862, 3118, 3159, 4151}
 """Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""
 
 _PASSWORD_EXPIRED = 1820
+ACCOUNT_BLOCKED = 3955, 4150  # after failed logins, on MySQL and on MariaDB
 _LOCKED = "the account is locked: run ALTER USER ... ACCOUNT UNLOCK"
 _PLUGINS = "for the account, use one of the authentication plugins listed in docs/start/servers.md"
 _ADVICE = {
@@ -139,4 +141,4 @@ def secret_statement() -> Iterator[None]:
 def is_login_refused(error: MySQLError) -> bool:
     """Return whether the server has refused the account, at the login or at its first statement."""
     is_denied = isinstance(error, ConnectError) and error.outcome is CheckOutcome.DENIED
-    return is_denied or error.errno == _PASSWORD_EXPIRED
+    return is_denied or error.errno in (_PASSWORD_EXPIRED, *ACCOUNT_BLOCKED)

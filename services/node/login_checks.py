@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from heapq import nsmallest
 
+from services.model.advice import Advice
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.node_fault import LOGIN, NodeFault
 from services.model.plurals import name_list
@@ -29,16 +31,20 @@ class LoginChecks:
         self._on_second: set[InstanceKey] = set()
         self._login: Login | None = None
 
-    def warnings(self) -> Iterator[str]:
+    def warnings(self, servers: Mapping[InstanceKey, Instance]) -> Iterator[str]:
         if self._refusing:
-            fault = NodeFault(
+            needed = [
+                key for key in self._refusing if key in servers and _is_needed_by_failover(servers[key])
+            ]
+            outcome = "would fail" if needed else "could not change these replicas"
+            cause = (
                 f"the configured password no longer logs in to {name_list(sorted(self._refusing))}: "
-                "monitoring continues on open connections, but a failover would fail",
-                "correct the password, or renew or unlock the account with ALTER USER",
-                kind=LOGIN,
+                f"monitoring continues on open connections, but a failover {outcome}"
             )
-            fault.servers = frozenset(self._refusing)
-            yield fault
+            fix = "correct the password, or renew or unlock the account with ALTER USER"
+            fault = NodeFault(cause, fix, kind=LOGIN)
+            fault.servers = frozenset(needed)
+            yield fault if needed else Advice(cause, fix)
         if self._on_second:
             yield (
                 f"only the second password logs in to {name_list(sorted(self._on_second))}: finish the "
@@ -69,3 +75,10 @@ class LoginChecks:
             return
         self._refusing.discard(key)
         (self._on_second.add if login.uses_second_password(key) else self._on_second.discard)(key)
+
+
+def _is_needed_by_failover(server: Instance) -> bool:
+    if not server.is_replica or server.is_co_master:
+        return True
+    may_matter = server.semi_sync_replica_enabled or server.promotion_rule != "must_not"
+    return may_matter and server.replication_depth <= 1 and not server.is_downtimed

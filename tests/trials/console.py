@@ -20,7 +20,7 @@ from tests.trials.evidence import Recovery, Rehearsal
 from tests.trials.operations import Reply
 from tests.trials.scenario import MASTER
 
-_COMMAND = re.compile(r"`(orchestray -c [^`]+)`")
+_COMMAND = re.compile(r"(?<!if it is retired, run )`(orchestray -c [^`]+)`")  # no trial retires a server
 _COMMAND_SECONDS = 60
 
 

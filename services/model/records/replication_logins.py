@@ -43,13 +43,21 @@ class LoginAttempt:
     """The consecutive refused logins. It is 0 if the login works, even if a privilege is missing."""
     is_failure: bool = False
     """Whether there is evidence that the login should have worked."""
-    has_worked: bool = False
+    is_blocked: bool = False
+    can_lock: bool = False
+    """Whether failed logins would have locked the account when this password last worked."""
+    has_hourly_limit: bool = False
+    """Whether each test uses up a resource limit that the replicas need."""
+    holders: tuple[str, ...] = ()
+    """The replicas' connections that were first seen while this password worked."""
     replica_logins: tuple[str, ...] = ()
     """Identifies the connections that replicas had with this account at that time."""
 
     def may_repeat(self, occasion: Occasion) -> bool:
-        if not self.refusals or occasion is Occasion.REQUEST:
+        if occasion is Occasion.REQUEST:
             return True
+        if not self.refusals:
+            return not self.has_hourly_limit or occasion is Occasion.OPERATION
         needed = Occasion.NEWS if self.refusals < _MAX_UNASKED_REFUSALS else Occasion.OPERATION
         return self.is_failure and occasion >= needed
 
@@ -65,6 +73,13 @@ class LoginHistory:
     def find(self, server: InstanceKey, user: str, mark: str) -> LoginAttempt | None:
         wanted = server, user, mark
         return next((past for past in self.attempts if (past.server, past.user, past.mark) == wanted), None)
+
+    @property
+    def can_lock(self) -> bool:
+        return any(past.can_lock for past in self.attempts)
+
+    def holders_of_other_passwords(self, mark: str) -> set[str]:
+        return {holder for past in self.attempts if past.mark != mark for holder in past.holders}
 
     def with_attempt(self, attempt: LoginAttempt, node: str) -> LoginHistory:
         earlier, attempts = self.find(attempt.server, attempt.user, attempt.mark), self.attempts

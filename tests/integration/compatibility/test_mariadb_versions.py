@@ -81,7 +81,7 @@ async def test_an_account_with_orchestrators_documented_grants_is_told_what_it_l
     async with polled(server, "poor", "x") as found:
         if "10.5" in server.variable("version"):
             seen = await found.poll(timeout=20)
-            assert "GRANT REPLICATION MASTER ADMIN ON" in seen.lacking_privileges
+            assert "GRANT REPLICATION MASTER ADMIN ON" in seen.missing_grant
             assert "SHOW SLAVE HOSTS" in found.complaint
         else:
             with pytest.raises(PartialPollError, match="GRANT SLAVE MONITOR ON"):

@@ -28,8 +28,9 @@ async def test_the_audit_names_the_missing_privilege_and_the_grant_that_fixes_it
     harness = RecoveryHarness(topology)
     await harness.poll_all()
     replica = topology.replicas[0]
-    lacks = harness.seen[replica.key].lacking_privileges
-    assert lacks.startswith("SYSTEM_VARIABLES_ADMIN: GRANT SYSTEM_VARIABLES_ADMIN ON *.* TO ")
+    seen = harness.seen[replica.key]
+    assert seen.lacking_privileges == "SYSTEM_VARIABLES_ADMIN"
+    assert seen.missing_grant.startswith("GRANT SYSTEM_VARIABLES_ADMIN ON *.* TO ")
     topology.master.kill()
     outcome = await harness.recover()
     assert not outcome.has_successor
@@ -52,7 +53,7 @@ async def test_with_managed_service_privileges_replicas_are_monitored_but_not_ch
     for replica in topology.replicas:
         seen = harness.seen[replica.key]
         assert (seen.master_key, seen.replication_running) == (topology.master.key, True)
-        assert seen.lacking_privileges.startswith(f"{withheld}: GRANT ")
+        assert seen.lacking_privileges == withheld and seen.missing_grant.startswith("GRANT ")
     before = harness.state(*topology.replicas)
     topology.master.kill()
     outcome = await harness.recover()

@@ -5,6 +5,7 @@ import shlex
 import subprocess
 import time
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 
 import pymysql
 import pytest
@@ -78,9 +79,55 @@ def test_a_refused_login_is_not_repeated_even_after_a_restart(cluster):
 
 def test_channels_with_the_earlier_password_are_reported_although_the_query_has_the_new_one(cluster):
     master = start(cluster)
+    run_command(cluster, "test-replication-login", "-i", master.key)  # after the policy's reconnects
     change_password(cluster, "changed")
     master.execute(f"UPDATE {MARIADB.account_table} SET password = 'changed'")
     await_text(cluster, master, REFUSED)
+    change_password(cluster, earlier := cluster.topology.accounts.replication.password)
+    master.execute(f"UPDATE {MARIADB.account_table} SET password = '{earlier}'")
+    cluster.synchronise()
+    run_command(cluster, "test-replication-login", "-i", master.key)
+
+
+def test_takeovers_do_not_lock_the_account_and_a_lock_by_others_is_reported(cluster):
+    account = cluster.topology.accounts.replication
+    if cluster.is_mariadb:
+        for server in cluster.servers:
+            server.execute("SET GLOBAL max_password_errors = 2")
+    else:
+        cluster.master().execute(f"ALTER USER {account.user} FAILED_LOGIN_ATTEMPTS 2 PASSWORD_LOCK_TIME 1")
+    master, before = start(cluster), failed_logins(cluster)
+    change_password(cluster, "changed")
+    for options in (["--dry-run"], [], []):
+        done = cluster.client("graceful-master-takeover-auto", "-i", master.key, *options)
+        assert "test-replication-login" in done.stderr
+    assert all(now <= earlier + 1 for now, earlier in zip(failed_logins(cluster), before, strict=True))
+    change_password(cluster, account.password)
+    for _ in range(3):
+        with pytest.raises(pymysql.OperationalError):
+            connect(cluster.servers[1], replace(account, password="wrong"))
+    assert "FLUSH LOCAL PRIVILEGES" in cluster.client("test-replication-login", "-i", master.key).stderr
+    cluster.servers[1].execute("FLUSH LOCAL PRIVILEGES")
+    run_command(cluster, "test-replication-login", "-i", master.key)
+
+
+def test_an_hourly_limit_is_left_to_the_replicas(cluster):
+    account = cluster.topology.accounts.replication
+    master = start(cluster, TestReplicationLogins=False)
+    master.execute(f"ALTER USER {account.user} WITH MAX_CONNECTIONS_PER_HOUR 2")
+    cluster.reload(TestReplicationLogins=True)
+    await_text(cluster, master, "has an hourly limit")
+    cluster.reload(Debug=True)  # which repeats the test
+    time.sleep(8)
+    connect(cluster.servers[1], account).close()
+
+
+def test_a_downtimed_replica_that_refuses_the_node_is_no_fault_of_the_node(cluster):
+    master, replica = start(cluster), cluster.servers[2]
+    run_command(cluster, "begin-downtime", "-i", replica.key, "--reason", "test", "--duration", "1h")
+    replica.execute("SET GLOBAL read_only = 0", "SET sql_log_bin = 0", "ALTER USER orchestray ACCOUNT LOCK")
+    cluster.until(lambda: "no longer logs in" in str(cluster.node.api("health")))
+    assert "has a fault" not in shown(cluster, master)
 
 
 def test_an_account_that_never_worked_from_the_node_is_untested_and_tried_once(cluster):

@@ -361,9 +361,10 @@ async def _poll(topology: MySQLTopology, server: MySQLServer) -> Instance:
 async def _privilege_problems(topology: MySQLTopology, server: MySQLServer) -> str:
     """Poll the server, and return its missing privileges, or the error if the poll failed without them."""
     try:
-        return (await _poll(topology, server)).lacking_privileges
+        seen = await _poll(topology, server)
     except PartialPollError as error:
         return str(error)
+    return ": ".join(filter(None, (seen.lacking_privileges, seen.missing_grant)))
 
 
 def _as_root(server: MySQLServer, *statements: str) -> None:

@@ -22,12 +22,13 @@ from tests.simulation.walks.site import Host, Site
 
 __all__ = ["Commands"]
 
-_COMMAND = re.compile(r"`orchestray -c ([^`]+)`")
+_COMMAND = re.compile(r"(?<!if it is retired, run )`orchestray -c ([^`]+)`")  # no walk retires a server
 _CHOOSE_A_MASTER = {"set-writeable", "force-master-failover", "force-master-takeover", "recover"}
 _NOT_RUN = {
     "operations", "locate-gtid-errant", "gtid-errant-inject-empty", "gtid-errant-reset-master", "rewind",
+    "end-deposal",
 }  # fmt: skip
-"""These commands are read-only, or are alternatives to a rebuild that the same message names."""
+"""These commands are read-only, or are alternatives to another command that the same message names."""
 _PAUSES = {
     "begin-downtime": "end-downtime",
     "begin-maintenance": "end-maintenance",
