@@ -94,6 +94,8 @@ class ActorClient(Generic[Actor]):
             raise RequestUnconfirmedError(f"{self.name} is being restarted") from None
         except RayTaskError as error:
             cause = error.cause
+            if isinstance(cause, ActorTimeoutError):  # this actor has replied: one of its own calls timed out
+                raise RequestUnconfirmedError(str(cause)) from None
             raise (cause if isinstance(cause, Exception) else RuntimeError(str(error))) from None
         except RayError as error:
             raise RequestUnconfirmedError(f"{self.name} could not be reached: {error}") from None

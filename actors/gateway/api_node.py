@@ -271,7 +271,9 @@ class ApiNode:
         _log.info("operate", request=str(request), dry_run=dry_run)
         try:
             result = await self._leader.operate(request, dry_run)
-        except ActorTimeoutError:
+        except ActorTimeoutError as error:
+            if dry_run:
+                raise UnavailableError(f"nothing was done: {error}") from None
             raise OperationRunningError(f"{request} is still running: see /api/operations") from None
         if not dry_run:
             await self._catch_up()

@@ -8,6 +8,7 @@ term completes or voids that change from the journal.
 
 from __future__ import annotations
 
+from services.changes.cluster_view import patient_view
 import asyncio
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
@@ -183,7 +184,7 @@ class LeaderActor:
             raise RefusedError(str(error)) from None
         if dry_run or result.instances:
             return result
-        view = await running.observer.fresh_view_of(request.key, result.plan.servers)
+        view = await patient_view(running.observer, request.key, result.plan.servers)
         keys = {request.key, *result.plan.servers}
         return replace(result, instances=tuple(server for server in view.instances if server.key in keys))
 

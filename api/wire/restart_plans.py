@@ -62,6 +62,8 @@ class RollingRestart(TypedDict):
     MasterKey: Key
     FormerMasterKey: Key
     """The master at the time ``since``."""
+    IsFormerMasterBanned: bool
+    """Whether it has the promotion rule ``must_not``."""
     IsManaged: bool
     """Whether a ``DurabilityPolicy`` sets semi-sync."""
     MaxLagSeconds: int
@@ -83,12 +85,14 @@ def restart_plan_to_wire(
     former_master: InstanceKey,
     max_lag_seconds: int,
 ) -> RollingRestart:
+    former = topology.instances.get(former_master)
     hosts = Counter(key.hostname for key in topology.instances)
     return {
         "ClusterAlias": cluster.alias,
         "Now": now,
         "MasterKey": key_to_wire(cluster.master_key),
         "FormerMasterKey": key_to_wire(former_master),
+        "IsFormerMasterBanned": former is not None and former.promotion_rule == "must_not",
         "IsManaged": plan.is_managed,
         "MaxLagSeconds": max_lag_seconds,
         "Refusal": plan.refusal,

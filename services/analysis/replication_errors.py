@@ -29,13 +29,14 @@ _APPLIER_ERRORS = {
     1677: "column type mismatch",
     1950: "out-of-order GTID",
     3100: "a replication hook failed",
+    13146: "column type mismatch",
 }
 _RECEIVER_ERRORS = {
     1045: "access denied for the replication account",
     1130: "the host is not allowed to connect",
     1158: "network error",
     1236: "the source cannot send the binary logs that it needs",
-    1593: "source and replica have the same server_id",
+    1593: "a fatal error",
     2002: "the source is unreachable",
     2003: "the source is unreachable",
     2005: "the name of the source does not resolve",
@@ -43,8 +44,10 @@ _RECEIVER_ERRORS = {
     2026: "TLS connection error",
     2061: "the account needs TLS or the source's public key",
     13114: "the source cannot send the binary logs that it needs",
+    13117: "a fatal error",
 }
-_DATA_ERRORS = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1062, 1146, 1396, 1451, 1452, 1677, 1950})
+_EQUAL_IDS = re.compile(r"have equal \w+ server (id|UUID)s")
+_DATA_ERRORS = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1062, 1146, 1396, 1451, 1452, 1677, 1950, 13146})
 _TABLE = re.compile(r"on table [`'\"]?(?:[^\s.;`'\"]+[`'\"]?\.)?[`'\"]?([^\s.;`'\"]+)")
 _KEY_OF_TABLE = re.compile(r"for key '([^'.]+)\.[^']+'")
 _ERROR_CODE = re.compile(r"(?:Error_code: (?:MY-)?|error )0*(\d{4,5})")
@@ -56,6 +59,8 @@ def applier_error(server: Instance | Channel) -> str:
 
 
 def receiver_error(server: Instance | Channel) -> str:
+    if equal := _EQUAL_IDS.search(server.last_io_error):
+        return f"source and replica have the same server_{equal[1].lower()}"
     return _summarize_error(server.last_io_error, server.last_io_errno, _RECEIVER_ERRORS)
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
+from services.model.request_errors import RequestUnconfirmedError
 from dataclasses import dataclass, replace
 from typing import Protocol
 
@@ -12,7 +15,10 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.topology.tree import Cluster
 from services.store.durability_records import Records
 
-__all__ = ["ClusterView", "FreshViews"]
+__all__ = ["ClusterView", "FreshViews", "patient_view"]
+
+_BUSY_SECONDS = 30.0
+_RETRY_SECONDS = 0.2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,3 +63,17 @@ class FreshViews(Protocol):
     async def fresh_view_of(self, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
         """Poll a server, its replicas and ``others``, and return a view of that server's cluster."""
         ...
+
+
+async def patient_view(
+    views: FreshViews, key: InstanceKey, others: tuple[InstanceKey, ...] = ()
+) -> ClusterView:
+    """Poll for a command, which can wait for a busy node longer than a failover can. Raises NodeError."""
+    deadline = time.monotonic() + _BUSY_SECONDS
+    while True:
+        try:
+            return await views.fresh_view_of(key, others)
+        except RequestUnconfirmedError:
+            if time.monotonic() > deadline:
+                raise
+        await asyncio.sleep(_RETRY_SECONDS)

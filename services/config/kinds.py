@@ -52,6 +52,7 @@ V = TypeVar("V")
 _MAX_DISPLAY_CHARS = 80
 _INT32_MAX = 2**31 - 1
 _USER_INFO = re.compile(r"//[^/@\"]*@")
+_QUOTED = re.compile(r"true|false|-?(0|[1-9]\d{0,19})(\.\d{1,20})?", re.IGNORECASE | re.ASCII)
 _IGNORED_NOTE = "ignored for now"
 
 Check = Callable[[str], str | None]
@@ -121,13 +122,25 @@ def _read_string(value: object, check: Check) -> str:
     return value if normalised is None else normalised
 
 
+def _unquoted(value: object) -> object:
+    """Return the number or the switch in a string, as configuration tools write them."""
+    return json.loads(value.lower()) if isinstance(value, str) and _QUOTED.fullmatch(value) else value
+
+
+def _read_number(value: object, fix: str) -> int | float:
+    number = _unquoted(value)
+    if isinstance(number, bool) or not isinstance(number, (int, float)):
+        raise _wrong_type_error(value, fix)
+    return number
+
+
 class Flag(Kind[bool]):
     label: ClassVar[str] = "bool"
 
     def read(self, value: object) -> bool:
-        if not isinstance(value, bool):
-            raise _wrong_type_error(value, "true or false, without quotes")
-        return value
+        if not isinstance(switch := _unquoted(value), bool):
+            raise _wrong_type_error(value, "true or false")
+        return switch
 
 
 class WholeNumber(Kind[int]):
@@ -147,10 +160,10 @@ class WholeNumber(Kind[int]):
 
     def read(self, value: object) -> int:
         fix = f"a whole number from {self.minimum} to {self.maximum}"
-        if isinstance(value, bool) or not isinstance(value, (int, float)):
-            raise _wrong_type_error(value, f"{fix}, without quotes")
-        if not isinstance(value, int):
-            raise InvalidValueError(f"{display_value(value)} is not written as a whole number; use {fix}")
+        value = _read_number(value, fix)
+        if isinstance(value, float) and not value.is_integer():
+            raise InvalidValueError(f"{display_value(value)} is not a whole number; use {fix}")
+        value = int(value)
         if self.minimum <= value <= self.maximum:
             return value
         problem = f"{display_value(value)} is out of range; use {fix}"
@@ -173,8 +186,7 @@ class Number(Kind[float]):
 
     def read(self, value: object) -> float:
         fix = f"a number from {self.minimum:g} to {self.maximum:g}"
-        if isinstance(value, bool) or not isinstance(value, (int, float)):
-            raise _wrong_type_error(value, f"{fix}, without quotes")
+        value = _read_number(value, fix)
         if not math.isfinite(value) or not self.minimum <= value <= self.maximum:
             raise InvalidValueError(f"{display_value(value)} is out of range; use {fix}")
         return float(value)

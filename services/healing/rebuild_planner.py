@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from services.changes.cluster_view import patient_view
 import asyncio
 import hashlib
 from collections.abc import Sequence
@@ -84,7 +85,7 @@ class RebuildPlanner:
     async def await_poll(self) -> None:
         """Wait for a successful poll of the restarted target. If it stays down, the next plan reports it."""
         for _ in range(_MAX_POLLS):
-            target = (await self._runner.observer.fresh_view_of(self.target)).instance(self.target)
+            target = (await patient_view(self._runner.observer, self.target)).instance(self.target)
             if target is None or target.is_last_check_valid:
                 return
             await asyncio.sleep(_PAUSE_SECONDS)
@@ -103,7 +104,7 @@ class RebuildPlanner:
         masters = {cluster.id: cluster.master_key for cluster in await self._runner.store.clusters.load()}
         if self.cluster_id not in masters:
             raise ChangeRefusedError(f"the cluster of {self.target} is unknown: name it with -a")
-        view = await self._runner.observer.fresh_view_of(masters[self.cluster_id], (self.target,))
+        view = await patient_view(self._runner.observer, masters[self.cluster_id], (self.target,))
         # A former member that is writable or replicates from another source may be in use elsewhere.
         servers = (
             replace(item, cluster_id=self.cluster_id)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+from services.changes.cluster_view import patient_view
 import asyncio
 import time
 from collections.abc import Sequence
@@ -218,7 +220,7 @@ class Rebuilds:
             )
 
     async def _planner(self, request: OperationRequest, *, is_automatic: bool) -> RebuildPlanner:
-        key, store, view_of = request.key, self._runner.store, self._runner.observer.fresh_view_of
+        key, store, view_of = request.key, self._runner.store, partial(patient_view, self._runner.observer)
         view = await view_of(key)
         target, last = view.instance(key), await store.operations.latest(REBUILD, key)
         find = find_loss if is_automatic else find_former_cluster

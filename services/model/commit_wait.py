@@ -43,6 +43,7 @@ WAITING_STATES: Mapping[str, WaitCause] = {
     "waiting for global read lock": WaitCause.READ_LOCK,
     "waiting for commit lock": WaitCause.READ_LOCK,
     "waiting for backup lock": WaitCause.READ_LOCK,
+    "waiting for table backup lock": WaitCause.READ_LOCK,  # Percona Server 8
 }
 """The process list states, in lower case, in which a commit can be stuck."""
 

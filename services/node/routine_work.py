@@ -94,7 +94,7 @@ async def retire(node: Node, request: OperationRequest, *, dry_run: bool) -> Ope
             with suppress(NodeError):
                 await node.register(EndDowntime(key=key, by=by))
         raise
-    await node.register(PutTag(key=key, name=RETIRED, by=by))
+    await node.register(PutTag(key=key, name=RETIRED, by=by))  # a server that is down has no operation
     await node.forget(key)
     await node.register(EndDowntime(key=key, by=by))  # any downtime would hide its return
     if clients:

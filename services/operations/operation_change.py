@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from services.planning.operations.retirement import RETIRE
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -26,7 +27,7 @@ from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEnt
 from services.model.records.registrations import InstanceTag
 from services.model.records.replication_logins import Occasion
 from services.model.request_errors import NodeError
-from services.model.tags import SKIPPED_TRANSACTION
+from services.model.tags import RETIRED, SKIPPED_TRANSACTION
 from services.operations.progress import request_entry
 from services.operations.takeover_hooks import takeover_hook_context, takeover_hook_result
 from services.planning.operations.kinds import Hooks, OperationKind, kind_of, plan_operation
@@ -203,6 +204,7 @@ class OperationChange(Change):
             )
         outcome = await OperationRun(run.env, run.lock.stop_reason).run(self.plan, self._servers)
         self.failures = (*self.plan.left_out.items(), *outcome.failures.items())
+        await _tag_if_retired(self._runner.store, self.plan, outcome)
         return conclusion_of(self._runner.store, run, self.plan, outcome)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
@@ -220,7 +222,14 @@ async def resume_operation(store: Store, run: ChangeRun, entries: Sequence[Journ
     resumed = OperationRun(run.env)
     outcome = await resumed.resume(entries)
     plan = resumed.plan or Plan(name=run.recovery.type, subject=run.subject, steps=())
+    await _tag_if_retired(store, plan, outcome)
     return conclusion_of(store, run, plan, outcome)
+
+
+async def _tag_if_retired(store: Store, plan: Plan, outcome: ChangeResult) -> None:
+    """Tag the server while its journal is open, so that after a crash the next leader does."""
+    if plan.name == RETIRE and not outcome.error:
+        await store.tags.put(InstanceTag(key=plan.subject, name=RETIRED, value=""))
 
 
 async def load_former_channels(store: Store, run: ChangeRun, cluster_id: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 import asyncio
 import time
 from collections.abc import Iterable, Sequence
@@ -10,7 +11,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from services.changes.change import ChangeRun, Conclusion
-from services.changes.cluster_view import ClusterView
+from services.changes.cluster_view import ClusterView, patient_view
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.changes.runner import ActiveChange
@@ -74,7 +75,10 @@ class OperationService:
         named = {request.other} - {NO_KEY}
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
-            return await self._runner.observer.fresh_view_of(request.key, (*named, *others))
+            try:
+                return await patient_view(self._runner.observer, request.key, (*named, *others))
+            except RequestUnconfirmedError as error:  # only a poll before the first step fails the operation
+                raise UnavailableError(f"nothing was done, because {error}: try again") from None
 
         return await self.run(request, lease, view_of, dry_run=dry_run)
 

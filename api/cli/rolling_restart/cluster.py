@@ -79,6 +79,7 @@ class State:
         self.servers = {server.name: server for server in map(Server.of, reply["Servers"])}
         self.master = self.servers[key_text(reply["MasterKey"])]
         self.former_master = key_text(reply["FormerMasterKey"])
+        self.is_former_master_banned: bool = reply.get("IsFormerMasterBanned", False)
         self.alias: str = reply["ClusterAlias"]
         self.now: str = reply["Now"]
         self.is_managed: bool = reply["IsManaged"]

@@ -51,7 +51,9 @@ class RollingRestart:
             raise ClientError(reason)
         self._command.check(servers)
         if self._switches_back:
-            state.server(state.former_master)
+            name = state.server(state.former_master).name
+            if state.is_former_master_banned:
+                raise ClientError(f"{name} has the promotion rule must_not: change it, or omit --switch-back")
         lines = list(self._plan_lines(state))
         say(f"Rolling restart of {self.name}, whose master is {master.name}:")
         for line in (*lines, *(f"note: {note}" for note in state.notes)):

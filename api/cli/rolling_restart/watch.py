@@ -42,7 +42,9 @@ class Watch:
             what = "is down" if state.master.is_down else "has restarted"
             raise MasterFailedError(f"the master {expected.name} {what}")
         held = state.servers.get(self._held.name) if self._held is not None else None
-        is_due = time.monotonic() - self._renewed_at > _RENEWAL_SECONDS
+        # The node ends an old master's downtime just after the takeover, which can also end this job's.
+        is_missing = held is not None and held.downtime_reason != self.reason
+        is_due = is_missing or time.monotonic() - self._renewed_at > _RENEWAL_SECONDS
         if held is not None and is_due and self._may_downtime(held):
             query = {"owner": self._api.owner, "reason": self.reason, "duration": f"{_DOWNTIME_SECONDS}s"}
             self._api.change(f"begin-downtime/{held.path}?{urlencode(query)}")

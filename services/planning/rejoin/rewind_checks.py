@@ -61,6 +61,8 @@ def unsafe_settings(variables: Mapping[str, str]) -> Iterator[str]:
     for name, allowed in _REQUIRED.items():
         if variables.get(name, allowed[0]) not in allowed:
             yield f"{name} is {variables[name]} instead of {allowed[0]}"
+    if variables.get("binlog_storage_engine", "").lower() == "innodb":  # a dump cannot start at a position
+        yield "binlog_storage_engine is innodb instead of unset"
 
 
 def lasting_obstacles(facts: ServerFacts) -> Iterator[str]:

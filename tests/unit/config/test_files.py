@@ -97,7 +97,7 @@ def test_all_problems_of_all_files_are_reported_together(tmp_path: Path) -> None
     with pytest.raises(ConfigurationError) as caught:
         load([first, second, third])
     assert str(caught.value).split("\n") == [
-        f"{first}: Debug: 1 is a number; use true or false, without quotes",
+        f"{first}: Debug: 1 is a number; use true or false",
         f"{second}: line 1, column 15: trailing comma before the closing bracket; remove it",
         f"{third}: DefaultInstancePort: -1 is out of range; use a whole number from 1 to 65535",
         f"{first}: InstancePolSeconds: is not a known key; did you mean InstancePollSeconds?",

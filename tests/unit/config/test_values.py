@@ -13,23 +13,22 @@ from tests.unit.config.helpers import loaded, problem_with, warning_for
 @pytest.mark.parametrize(
     ("name", "value", "problem"),
     [
-        ("ReadOnly", 1, "ReadOnly: 1 is a number; use true or false, without quotes"),
-        ("ReadOnly", "true", 'ReadOnly: "true" is a string; use true or false, without quotes'),
+        ("ReadOnly", 1, "ReadOnly: 1 is a number; use true or false"),
+        ("ReadOnly", "1", 'ReadOnly: "1" is a string; use true or false'),
         (
             "InstancePollSeconds",
-            "5",
-            'InstancePollSeconds: "5" is a string; use a whole number from 1 to 2147483647, without quotes',
+            "5s",
+            'InstancePollSeconds: "5s" is a string; use a whole number from 1 to 2147483647',
         ),
         (
             "InstancePollSeconds",
             True,
-            "InstancePollSeconds: true is true or false; use a whole number from 1 to 2147483647, without "
-            "quotes",
+            "InstancePollSeconds: true is true or false; use a whole number from 1 to 2147483647",
         ),
         (
             "InstancePollSeconds",
-            5.0,
-            "InstancePollSeconds: 5.0 is not written as a whole number; use a whole number from 1 to "
+            5.5,
+            "InstancePollSeconds: 5.5 is not a whole number; use a whole number from 1 to "
             "2147483647",
         ),
         (
@@ -322,3 +321,16 @@ def test_the_node_directory_defaults_to_the_sqlite_path_or_the_state_home(
     monkeypatch.delenv("XDG_STATE_HOME")
     monkeypatch.setenv("HOME", "/home/o")
     assert mysql.node_directory() == Path("/home/o/.local/state/orchestray/west.node-3000")
+
+
+@pytest.mark.parametrize(
+    ("name", "written", "meant"),
+    [
+        *(("InstancePollSeconds", written, 7) for written in ("7", 7.0, "7.0")),
+        *(("ReadOnly", written, True) for written in ("true", "True")),
+        ("TestReplicationLogins", "false", False),
+    ],
+)
+def test_values_are_read_as_configuration_tools_write_them(name, written, meant):
+    value = getattr(loaded(**{name: written}).settings, name)
+    assert (value, type(value)) == (meant, type(meant))
