@@ -8,7 +8,6 @@ term completes or voids that change from the journal.
 
 from __future__ import annotations
 
-from services.changes.cluster_view import patient_view
 import asyncio
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
@@ -23,7 +22,7 @@ from actors.logs import configure_logging
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, retry_until_started
-from services.changes.cluster_view import ClusterView
+from services.changes.cluster_view import ClusterView, patient_view
 from services.changes.errors import ChangeInterruptedError, ChangeRefusedError, TryAgainError
 from services.changes.reasons import OBSERVING
 from services.host.process_lock import ProcessLock

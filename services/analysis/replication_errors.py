@@ -47,7 +47,9 @@ _RECEIVER_ERRORS = {
     13117: "a fatal error",
 }
 _EQUAL_IDS = re.compile(r"have equal \w+ server (id|UUID)s")
-_DATA_ERRORS = frozenset({1007, 1008, 1032, 1050, 1051, 1054, 1062, 1146, 1396, 1451, 1452, 1677, 1950, 13146})
+_DATA_ERRORS = frozenset(
+    {1007, 1008, 1032, 1050, 1051, 1054, 1062, 1146, 1396, 1451, 1452, 1677, 1950, 13146}
+)
 _TABLE = re.compile(r"on table [`'\"]?(?:[^\s.;`'\"]+[`'\"]?\.)?[`'\"]?([^\s.;`'\"]+)")
 _KEY_OF_TABLE = re.compile(r"for key '([^'.]+)\.[^']+'")
 _ERROR_CODE = re.compile(r"(?:Error_code: (?:MY-)?|error )0*(\d{4,5})")

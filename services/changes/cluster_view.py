@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from services.model.request_errors import RequestUnconfirmedError
 from dataclasses import dataclass, replace
 from typing import Protocol
 
@@ -12,6 +11,7 @@ from services.analysis import ReplicationAnalysis
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
+from services.model.request_errors import RequestUnconfirmedError
 from services.model.topology.tree import Cluster
 from services.store.durability_records import Records
 

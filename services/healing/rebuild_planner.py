@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from services.changes.cluster_view import patient_view
 import asyncio
 import hashlib
 from collections.abc import Sequence
 from dataclasses import replace
 
-from services.changes.cluster_view import ClusterView
+from services.changes.cluster_view import ClusterView, patient_view
 from services.changes.errors import ChangeRefusedError
 from services.changes.runner import ChangeRunner
 from services.changes.steps.replication_account import ReplicationAccount

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from functools import partial
-from services.changes.cluster_view import patient_view
 import asyncio
 import time
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 
 from services.changes.change import Change, ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State
+from services.changes.cluster_view import patient_view
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError
 from services.changes.results import ChangeResult

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from services.planning.operations.retirement import RETIRE
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -32,6 +31,7 @@ from services.operations.progress import request_entry
 from services.operations.takeover_hooks import takeover_hook_context, takeover_hook_result
 from services.planning.operations.kinds import Hooks, OperationKind, kind_of, plan_operation
 from services.planning.operations.request import OperationRequest
+from services.planning.operations.retirement import RETIRE
 from services.planning.plan import Plan, Refusal
 from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 import asyncio
 import time
 from collections.abc import Iterable, Sequence
@@ -20,6 +19,7 @@ from services.host.timeouts import wait_for
 from services.model.gtid import GtidSet
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry
+from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 from services.mysql.session import LeaderLease
 from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
 from services.operations.old_connections import OldConnections, handle_old_connections

@@ -28,8 +28,7 @@ from tests.unit.config.helpers import loaded, problem_with, warning_for
         (
             "InstancePollSeconds",
             5.5,
-            "InstancePollSeconds: 5.5 is not a whole number; use a whole number from 1 to "
-            "2147483647",
+            "InstancePollSeconds: 5.5 is not a whole number; use a whole number from 1 to 2147483647",
         ),
         (
             "InstancePollSeconds",
