@@ -27,7 +27,15 @@ def restart_command(cluster):
     return f"kill $(cat {folder}/{{port}}/mysqld.pid) # {{host}}"
 
 
+def _confirm_read_only_start(cluster):
+    """The first master got its option after it had started, so it looks as if it would start writable."""
+    first = cluster.servers[0]
+    if first.flavour.read_only in first.options and first.is_running and first.variable("read_only") == "0":
+        first.execute("SET GLOBAL read_only = OFF")
+
+
 def rolling_restart(cluster, *options, command=None):
+    _confirm_read_only_start(cluster)
     words = "--command", command or restart_command(cluster), "--timeout", "90", "-U", cluster.node.url
     return orchestray("rolling-restart", "shop", *words, *options, timeout_seconds=800)
 
@@ -47,6 +55,7 @@ class RunningJob:
     """A rolling restart whose command waits at a gate, so that a test can act in the middle of the job."""
 
     def __init__(self, cluster, folder, *options):
+        _confirm_read_only_start(cluster)
         self._cluster, self._folder = cluster, folder
         gate = f"touch {folder}/reached-{{port}}; until [ -e {folder}/open ]; do sleep 0.05; done"
         words = "--command", f"{gate}; {restart_command(cluster)}", "--timeout", "90", "-U", cluster.node.url
