@@ -108,8 +108,8 @@ def failed_start_output(node: Node, seconds: float) -> str:
 
 class TestStartupErrors:
     def test_invalid_settings_are_reported_with_a_fix(self, make_node: MakeNode) -> None:
-        output = failed_start_output(make_node({"InstancePollSeconds": "5", "DiscoverySeed": ["db:1"]}), 5)
-        assert 'InstancePollSeconds: "5" is a string; use a whole number' in output
+        output = failed_start_output(make_node({"InstancePollSeconds": "5s", "DiscoverySeed": ["db:1"]}), 5)
+        assert 'InstancePollSeconds: "5s" is a string; use a whole number' in output
         assert "DiscoverySeed: is not a known key; did you mean DiscoverySeeds?" in output
 
     def test_unknown_keys_are_errors_with_strict_config(self, make_node: MakeNode) -> None:

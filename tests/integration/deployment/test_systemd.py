@@ -110,7 +110,7 @@ def test_the_unit_survives_a_reload_a_killed_actor_a_crash_and_a_reboot_and_then
         assert machine.succeeds(get("health/live"))
         main = machine.property("MainPID")
 
-        machine.configure(account.password, InstancePollSeconds="5")
+        machine.configure(account.password, InstancePollSeconds="5s")
         assert not machine.succeeds("systemctl reload orchestray")
         machine.until("journalctl -u orchestray | grep 'not reloaded.*InstancePollSeconds'")
         machine.sh("echo 'orchestray ALL=(ALL) NOPASSWD: /usr/bin/touch' >/etc/sudoers.d/orchestray")
@@ -141,7 +141,7 @@ def test_the_unit_survives_a_reload_a_killed_actor_a_crash_and_a_reboot_and_then
 
 def test_a_bad_configuration_fails_the_start_and_a_missing_leader_does_not():
     machine = Machine()
-    machine.configure(InstancePollSeconds="5")
+    machine.configure(InstancePollSeconds="5s")
     machine.sh(f"{_TEMPLATE} systemd >/etc/systemd/system/orchestray.service")
     assert not machine.succeeds("systemctl start orchestray")
     machine.until("journalctl -u orchestray | grep InstancePollSeconds")
@@ -164,7 +164,7 @@ def test_the_head_and_worker_units_report_failures_and_survive_a_killed_head():
     head, worker = Machine(), Machine()
     at_head, at_worker = address_of(head.name), address_of(worker.name)
     prepare, on_head, on_worker = documented_blocks("deploy/ray.md", "With systemd")[:3]
-    head.configure(InstancePollSeconds="5")
+    head.configure(InstancePollSeconds="5s")
     for machine, address in ((head, at_head), (worker, at_worker)):
         script = (
             prepare.replace("TOKEN", "f" * 64).replace("THIS_HOST", address).replace("HEAD_HOST", at_head)
@@ -179,7 +179,7 @@ def test_the_head_and_worker_units_report_failures_and_survive_a_killed_head():
     worker.until(get("health/leader", at_worker), 60)
 
     head.sh("systemctl reload orchestray-head")
-    head.configure(InstancePollSeconds="5")
+    head.configure(InstancePollSeconds="5s")
     assert not head.succeeds("systemctl reload orchestray-head")
     head.configure(ListenAddress=":3000")
 

@@ -43,7 +43,7 @@ def test_a_cluster_without_overrides_gets_the_global_settings_object() -> None:
 @pytest.mark.parametrize(
     ("by_cluster", "why"),
     [
-        ({"shop": {"HookTimeoutSeconds": "7"}}, "HookTimeoutSeconds"),
+        ({"shop": {"HookTimeoutSeconds": "7s"}}, "HookTimeoutSeconds"),
         ({"shop": {"HookTimeoutSeconds": 0}}, "HookTimeoutSeconds"),
         ({"shop": {"BackendDB": "mysql"}}, '"BackendDB" cannot be set per cluster'),
         ({"shop": {"HookTimeout": 7}}, '"HookTimeout" is not a known key'),
