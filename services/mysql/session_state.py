@@ -7,6 +7,7 @@ comments hide a variable from the servers that lack it: MariaDB skips those of M
 from __future__ import annotations
 
 import inspect
+import re
 from typing import Any
 
 import pymysql
@@ -39,12 +40,19 @@ OWN_STATEMENTS = (
     "sql_quote_show_create = 1"
     "/*!50708 , max_execution_time = 0 */"
     "/*M!100300 , max_statement_time = 0, idle_transaction_timeout = 0, "
-    "idle_readonly_transaction_timeout = 0, idle_write_transaction_timeout = 0 */; "
+    "idle_readonly_transaction_timeout = 0, idle_write_transaction_timeout = 0, "
+    "thread_pool_priority = 'high' */; "
     # A separate statement is parsed under the new sql_mode, in which '' is not NULL.
     "SET SESSION sql_auto_is_null = 0 /*M!100300 , default_master_connection = '' */; "
     "/*!50605 SET SESSION TRANSACTION READ WRITE */"
 )
 """The setup for orchestray's own statements. Fenced and backend sessions then shorten their timeouts."""
+
+_PERCONA_PRIORITY = "SET SESSION thread_pool_high_prio_mode = 'statements'"
+"""Without priority, a thread pool queues a ping behind the clients. No versioned comment selects Percona."""
+_PERCONA_VERSION = re.compile(r"\d+\.\d+\.\d+-[1-9](?!.*MariaDB)")
+"""It has a release number, as in 8.0.33-25. So have some other builds, which lack the variable."""
+_UNKNOWN_VARIABLE = 1193
 
 
 class SessionDriver(pymysql.connections.Connection):
@@ -57,10 +65,16 @@ class SessionDriver(pymysql.connections.Connection):
 
     def set_character_set(self, charset: str, collation: str | None = None) -> None:
         """Run the setup. PyMySQL calls this method once, right after authentication."""
+        version = self.server_version  # type: ignore[attr-defined]
+        may_be_percona = self._setup == OWN_STATEMENTS and _PERCONA_VERSION.match(version)
         with self.cursor(pymysql.cursors.Cursor) as cursor:
-            cursor.execute(self._setup)
-            while cursor.nextset():
-                pass
+            try:
+                cursor.execute(f"{self._setup}; {_PERCONA_PRIORITY}" if may_be_percona else self._setup)
+                while cursor.nextset():
+                    pass
+            except pymysql.MySQLError as error:
+                if error.args[0] != _UNKNOWN_VARIABLE or "thread_pool_high_prio_mode" not in str(error):
+                    raise
             if self.server_status & SERVER_STATUS.SERVER_STATUS_IN_TRANS:  # type: ignore[attr-defined]
                 cursor.execute("COMMIT")  # init_connect has begun a transaction
 
