@@ -96,6 +96,7 @@ MASTER_SETTINGS: tuple[Setting, ...] = (
     # crash safety
     Setting("sync_binlog", _WEAKER, "1", _is_rarer),
     Setting("innodb_flush_log_at_trx_commit", _WEAKER, "1", _weakest_first("0", "2")),
+    Setting("rocksdb_flush_log_at_trx_commit", _WEAKER, "1", _weakest_first("0", "2")),
     Setting("innodb_doublewrite", _WEAKER, "ON", _weakest_first("OFF", "DETECT_ONLY"), needs_restart=True),
     Setting(
         "innodb_flush_method", _WEAKER, "fsync", _weakest_first("nosync", "littlesync"), needs_restart=True
@@ -135,6 +136,7 @@ MASTER_SETTINGS: tuple[Setting, ...] = (
     Setting("idle_transaction_timeout", _DIFFERENT, "0", _is_stricter),
     Setting("idle_write_transaction_timeout", _DIFFERENT, "0", _is_stricter),
     Setting("idle_readonly_transaction_timeout", _DIFFERENT, "0", _is_stricter),
+    Setting("kill_idle_transaction", _DIFFERENT, "0", _is_stricter),
     # transactions and locks
     Setting("autocommit", _DIFFERENT, "ON"),
     Setting("completion_type", _DIFFERENT, "NO_CHAIN"),
@@ -193,6 +195,8 @@ MASTER_SETTINGS: tuple[Setting, ...] = (
     Setting("encrypt_binlog", _DIFFERENT, "OFF"),
     Setting("binlog_expire_logs_seconds", _DIFFERENT, "0", _is_stricter),
     Setting("expire_logs_days", _DIFFERENT, "0", _is_stricter),
+    Setting("binlog_space_limit", _DIFFERENT, "0", _is_stricter, needs_restart=True),
+    Setting("max_binlog_total_size", _DIFFERENT, "0", _is_stricter),
 )
 
 _OLD_NAMES = {"transaction_read_only": "tx_read_only", "transaction_isolation": "tx_isolation"}
@@ -211,6 +215,8 @@ def setting_values(variables: Mapping[str, str]) -> SettingValues:
         values.pop("system_time_zone", None)
     if "binlog_expire_logs_seconds" in values:  # it overrides, or mirrors, the older variable
         values.pop("expire_logs_days", None)
+    if "max_binlog_total_size" in values:  # MariaDB has Percona's name as an alias
+        values.pop("binlog_space_limit", None)
     return tuple(values.items())
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from services.changes.errors import ChangeRefusedError
 from services.model.master_settings import MASTER_SETTINGS, VARIABLE_NAMES, Effect
+from services.mysql.connection import Login
 from services.mysql.poll import PolledServer
 from services.planning.fitness import drawbacks, is_closed, mismatches, why_closed
 from tests.support.changes.dba_actions import run_command
@@ -15,7 +16,7 @@ from tests.support.changes.operation_runner import operation_runner
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
 from tests.support.changes.recovery_rules import await_received
 from tests.support.mysql.server_state import replicates_from
-from tests.support.mysql.servers import connect
+from tests.support.mysql.servers import Stage, connect, mariadb_or_skip
 from tests.support.nodes.node import http_get
 from tests.support.waiting import wait_until
 
@@ -37,9 +38,32 @@ def sorted_replicas(harness):
     return sorted(harness.replicas, key=lambda server: server.key)
 
 
+NOT_VERIFIABLE = {"kill_idle_transaction", "rocksdb_flush_log_at_trx_commit"}
+"""No server here has these. They are from Percona's manual: "Kill idle transactions", "MyRocks variables"."""
+SINCE_MARIADB_11_4 = {"max_binlog_total_size", "binlog_space_limit"}
+
+
 def test_every_compared_master_setting_exists_on_mysql_or_mariadb(mysql_server, mariadb_server):
     rows = (row for server in (mysql_server, mariadb_server) for row in server.query("SHOW GLOBAL VARIABLES"))
-    assert set(VARIABLE_NAMES) <= {row["Variable_name"] for row in rows}
+    assert set(VARIABLE_NAMES) >= NOT_VERIFIABLE | SINCE_MARIADB_11_4
+    assert set(VARIABLE_NAMES) - NOT_VERIFIABLE - SINCE_MARIADB_11_4 <= {row["Variable_name"] for row in rows}
+
+
+async def test_a_size_limit_on_the_binary_logs_is_one_drawback_under_both_of_its_names():
+    stage = Stage(mariadb_or_skip("11.8"))
+    try:
+        server = stage.server()
+        assert {row["Variable_name"] for row in server.query("SHOW GLOBAL VARIABLES")} >= SINCE_MARIADB_11_4
+        polled = await PolledServer.connect(server.key, Login(server.user, server.password), timeout=20)
+        async with polled.connection:
+            unlimited = await polled.poll(timeout=20)
+            server.execute("SET GLOBAL binlog_space_limit = 1073741824")
+            limited = await polled.poll(timeout=20, with_settings=True)
+    finally:
+        stage.clear()
+    (drawback,) = drawbacks(limited, unlimited)
+    assert "max_binlog_total_size" in drawback and "binlog_space_limit" not in drawback
+    assert not list(drawbacks(unlimited, limited))
 
 
 async def test_settings_that_changed_after_the_last_poll_decide_the_ranking(make_cluster):
