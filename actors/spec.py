@@ -28,6 +28,7 @@ from services.config import (
     needs_restart,
 )
 from services.config.credentials import Credentials, read_credentials
+from services.config.ownership import refuse_foreign_file
 from services.host.clock import boot_id
 
 __all__ = ["Configuration", "NodeSpec"]
@@ -120,6 +121,7 @@ class Configuration:
         """
         sources = list(self.loaded.sources)
         if extra and Path(extra).absolute() not in sources:
+            refuse_foreign_file(Path(extra))
             sources.append(Path(extra).absolute())
         newest = self._newest()
         check(load(sources, strict=self._strict, raft_defaults=self.loaded.raft_defaults).settings)

@@ -1,7 +1,7 @@
 """Access tokens for ``AuthenticationMethod`` ``token``, signed with the nodes' shared secret.
 
 A public token has the form ``owner.time.id.signature`` and is valid for one login. The login sets the cookie
-``public:secret``, which any node can verify without reading the store.
+``public:secret``, which any node can verify. The store has only the used tokens and the revocations.
 """
 
 from __future__ import annotations
@@ -12,12 +12,15 @@ import secrets
 from dataclasses import dataclass
 
 from services.config import Secret
+from services.store.attribute_records import TOKEN_REVOCATIONS
+from services.store.store import Store
 
 __all__ = [
     "COOKIE",
     "OWNER_BYTES_MAX",
     "Token",
     "cookie_for",
+    "is_revoked",
     "new_token",
     "parse_cookie_token",
     "parse_public_token",
@@ -58,6 +61,12 @@ def parse_cookie_token(key: Secret, cookie: str) -> Token | None:
     public = cookie.partition(":")[0]
     is_valid = cookie.isascii() and hmac.compare_digest(cookie, cookie_for(key, public))
     return parse_public_token(key, public) if is_valid else None
+
+
+async def is_revoked(store: Store, token: Token) -> bool:
+    """Raises StoreError."""
+    owner = token.owner.strip()
+    return token.made_at <= (await TOKEN_REVOCATIONS.read(store, owner)).get(owner, -1)
 
 
 def _signature(key: Secret, purpose: str, text: str) -> str:

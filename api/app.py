@@ -145,6 +145,7 @@ def create_app(node_behind: Node) -> FastAPI:
         node=node_behind,
         public={base + path for base in bases for path in health.PATHS},
         metrics={base + path for base in bases for path in prometheus.PATHS},
+        failures=app.state.api.failed_logins,
     )
     status_paths = {path for base in bases for path in _status_paths(base, settings)}
     app.add_middleware(ClientCertificateMiddleware, node=node_behind, status=status_paths)

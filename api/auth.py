@@ -16,7 +16,6 @@ import asyncio
 import base64
 import grp
 import hmac
-import ipaddress
 import pwd
 import time
 from collections.abc import Collection, Mapping, Sequence
@@ -30,14 +29,16 @@ from starlette.requests import cookie_parser
 from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from api.access_tokens import COOKIE, parse_cookie_token
+from api.access_tokens import COOKIE, is_revoked, parse_cookie_token
+from api.failed_logins import FailedLogins
 from services.config import Settings
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
 from services.leadership.forwarding.secrets import accepted_secrets
-from services.model.addresses import is_address, is_loopback
+from services.model.addresses import is_address, is_allowed, is_loopback
 from services.model.request_errors import NodeError
 from services.node.interface import Node
+from services.store.errors import StoreError
 
 __all__ = ["AuthenticationMiddleware", "Caller", "authenticate", "why_change_denied", "why_read_only"]
 
@@ -63,6 +64,8 @@ class Caller:
     front_host: str = ""
     peer: str = ""
     """The caller's address, as reported by the forwarding node or by a trusted proxy."""
+    refusal: str = ""
+    """Why the caller's token was refused, if it sent one."""
 
 
 async def authenticate(node: Node, headers: Mapping[str, str], peer: str | None = None) -> Caller | None:
@@ -173,12 +176,18 @@ def _is_readonly_login(settings: Settings, headers: Mapping[str, str]) -> bool:
 async def _authenticate_by_token(node: Node, headers: Mapping[str, str]) -> Caller:
     """Identify the caller by the login cookie. Without a valid cookie, the caller has read-only access."""
     cookie = cookie_parser(headers.get("cookie", "")).get(COOKIE)
+    if not cookie:
+        return Caller(may_change=False)
     try:
-        keys = accepted_secrets(await node.forwarding_secret(), node.settings) if cookie else ()
-        token = next(filter(None, (parse_cookie_token(key, cookie or "") for key in keys)), None)
-    except NodeError:
-        token = None
-    if token is None or time.time() - token.made_at > 60 * node.settings.AccessTokenExpiryMinutes:
+        keys = accepted_secrets(await node.forwarding_secret(), node.settings)
+        token = next(filter(None, (parse_cookie_token(key, cookie) for key in keys)), None)
+        if token is None:
+            return Caller(may_change=False, refusal="the token was not issued by this installation")
+        if time.time() - token.made_at > 60 * node.settings.AccessTokenExpiryMinutes:
+            return Caller(may_change=False, refusal=f"the token of {token.owner} has expired")
+        if await is_revoked(node.store, token):
+            return Caller(may_change=False, refusal=f"the token of {token.owner} was revoked")
+    except (NodeError, StoreError):
         return Caller(may_change=False)
     return Caller(token.owner)
 
@@ -203,11 +212,7 @@ def _forwarded_for(headers: Mapping[str, str]) -> str:
 
 def _is_trusted_proxy(settings: Settings, peer: str | None) -> bool:
     """Return whether the peer is trusted to report the caller's identity."""
-    if not settings.AuthProxies or peer is None:
-        return True
-    address = ipaddress.ip_address(peer)
-    mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
-    return any((mapped or address) in ipaddress.ip_network(net, strict=False) for net in settings.AuthProxies)
+    return peer is None or is_allowed(peer, settings.AuthProxies)
 
 
 async def _is_power_user(settings: Settings, user: str) -> bool:
@@ -303,6 +308,7 @@ class AuthenticationMiddleware:
     node: Node
     public: Collection[str]
     metrics: Collection[str]
+    failures: FailedLogins
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or "caller" in scope.get("state", {}):
@@ -324,4 +330,10 @@ class AuthenticationMiddleware:
         path, client = scope["path"], scope.get("client")
         if path in self.public or (path in self.metrics and self.node.settings.PrometheusWithoutPassword):
             return Caller(may_change=False)
-        return await authenticate(self.node, Headers(scope=scope), client[0] if client else None)
+        headers, peer = Headers(scope=scope), client[0] if client else None
+        caller = await authenticate(self.node, headers, peer)
+        if caller is None and "authorization" in headers:  # a browser first asks without a password
+            self.failures.note(peer, "wrong user or password")
+        elif caller is not None and caller.refusal:
+            self.failures.note(peer, caller.refusal)
+        return caller

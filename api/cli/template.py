@@ -33,6 +33,9 @@ class Template(NamedTuple):
 
 TEMPLATES = {
     "constraints": Template("constraints.txt", "the tested versions of all dependencies, for pip install -c"),
+    "config": Template(
+        "deploy/orchestray.conf.json", "production configuration for one of three raft nodes, with TLS"
+    ),
     "systemd": Template("deploy/systemd/orchestray.service", "systemd unit of a node"),
     "systemd-hardening": Template(
         "deploy/systemd/hardening.conf", "stricter settings for that unit, if no hook needs sudo"

@@ -63,10 +63,12 @@ def _route_label(scope: Scope) -> str:
     return "/" + path.partition(_API)[2] if _API in path else path
 
 
-def request_families(totals: RequestTotals) -> Iterator[Metric]:
+def request_families(totals: RequestTotals, failed_logins: int) -> Iterator[Metric]:
     from api.exposition.families import counter, histogram
 
     help_text = "Number of requests served by this gateway."
     yield counter("orchestray_api_requests_total", help_text, ("route", "status"), totals.requests)
+    help_text = "Number of passwords and tokens that this gateway has refused."
+    yield counter("orchestray_api_failed_logins_total", help_text, (), {(): failed_logins})
     help_text = "Request duration, excluding requests that wait for events."
     yield histogram("orchestray_api_request_duration_seconds", help_text, totals.seconds)

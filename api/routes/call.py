@@ -19,6 +19,7 @@ from starlette.responses import Response
 from api.auth import Caller, why_change_denied
 from api.change_rate import ChangeRateLimiter
 from api.exposition.requests import RequestTotals
+from api.failed_logins import FailedLogins
 from api.replies import JsonText, SnapshotCache, cached, envelope, envelope_json
 from api.routes.descriptions import DESCRIPTIONS
 from api.stream import Broadcast
@@ -75,12 +76,14 @@ class Api:
     """The registered routers, each with its path prefix."""
     requests: RequestTotals = field(default_factory=RequestTotals)
     change_rate: ChangeRateLimiter = field(default_factory=ChangeRateLimiter)
+    failed_logins: FailedLogins = field(init=False)
     waiting: int = 0
     """The number of requests that are waiting for events."""
 
     def __post_init__(self) -> None:
         self.overviews = OverviewCache(self.outlooks)
         self.broadcast = Broadcast(self.node, self.overviews)
+        self.failed_logins = FailedLogins(self.node.events)
         self.files = WebFiles(self.url_prefix)
 
 

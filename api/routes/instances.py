@@ -27,6 +27,8 @@ from services.model.coordinates import (
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.request_errors import UnknownInstanceError
+from services.mysql.errors import ConnectError
+from services.mysql.server_socket import allowed_addresses
 from services.store.errors import StoreError
 
 __all__ = ["changes", "here", "reads"]
@@ -131,8 +133,9 @@ async def downtimed(call: ToCall) -> Response:
 _LOOKUPS = Lookups("resolve-api", threads=4)
 
 
-async def _connect(host: str, port: int) -> asyncio.StreamWriter:
-    *others, last = [address[0] for _, address in await _LOOKUPS.addresses(host, port)]
+async def _connect(key: InstanceKey, networks: tuple[str, ...]) -> asyncio.StreamWriter:
+    found = await _LOOKUPS.addresses(key.hostname, port := key.port)
+    *others, last = [address[0] for _, address in allowed_addresses(key, found, networks)]
     for address in others:
         with contextlib.suppress(OSError):
             return (await asyncio.open_connection(address, port))[1]
@@ -145,7 +148,9 @@ async def resolve(call: ToCall, host: str, port: str) -> Response:
     key = call.key(host, port)
     limit_seconds = call.settings.MySQLConnectTimeoutSeconds
     try:
-        writer = await wait_for(_connect(key.hostname, key.port), limit_seconds)
+        writer = await wait_for(_connect(key, call.settings.MySQLTopologyAllowedNetworks), limit_seconds)
+    except ConnectError as error:
+        return call.error(str(error))
     except asyncio.TimeoutError:
         return call.error(f"{key} did not accept a connection within {limit_seconds} s")
     except (OSError, ValueError) as error:  # ValueError: the text is not a host name

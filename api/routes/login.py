@@ -6,9 +6,9 @@ import time
 
 from starlette.responses import RedirectResponse, Response
 
-from api.access_tokens import COOKIE, cookie_for, parse_public_token
+from api.access_tokens import COOKIE, cookie_for, is_revoked, parse_public_token
 from api.forwarding import forward_change, wait_for_leadership
-from api.routes.call import ToCall, UnauthorizedError
+from api.routes.call import Call, ToCall, UnauthorizedError
 from api.routes.routing import read_router, route
 from services.registrations.callers import UseToken
 
@@ -26,17 +26,19 @@ async def log_in(call: ToCall) -> Response:
     key = await call.node.forwarding_secret()
     token = parse_public_token(key, public)
     if token is None:
-        raise _token_error("was not issued by this installation")
+        raise _token_error(call, "was not issued by this installation")
     if time.time() - token.made_at > settings.AccessTokenUseExpirySeconds:
         raise _token_error(
-            f"is older than {settings.AccessTokenUseExpirySeconds} s (AccessTokenUseExpirySeconds)"
+            call, f"is older than {settings.AccessTokenUseExpirySeconds} s (AccessTokenUseExpirySeconds)"
         )
+    if await is_revoked(call.node.store, token):
+        raise _token_error(call, "was revoked")
     if not await wait_for_leadership(call.node):  # only the leader knows whether the token has been used
         leader_reply = await forward_change(call.request, call.node, call.api.url_prefix)
         if leader_reply.status_code != reply.status_code:
             return leader_reply
     elif not await call.node.register(UseToken(token_id=token.id, by=f"{token.owner} from {call.address}")):
-        raise _token_error("has already been used")
+        raise _token_error(call, "has already been used")
     reply.set_cookie(
         COOKIE,
         cookie_for(key, public),
@@ -49,5 +51,6 @@ async def log_in(call: ToCall) -> Response:
     return reply
 
 
-def _token_error(reason: str) -> UnauthorizedError:
+def _token_error(call: Call, reason: str) -> UnauthorizedError:
+    call.api.failed_logins.note(call.address, f"the token {reason}")
     return UnauthorizedError(f"Unauthorized: this token {reason}; get a new one: `orchestray access-token`")

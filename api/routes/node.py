@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from typing import Literal
 
@@ -14,6 +15,7 @@ from api.routes.descriptions import Bare, Enveloped, Parameter
 from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import HealthStatus
 from api.wire.node_status import status_to_wire
+from services.registrations.callers import RevokeTokens
 
 __all__ = ["STATUS", "changes", "here", "reads", "status"]
 
@@ -91,6 +93,22 @@ async def reload_configuration(call: ToCall) -> Response:
     pending = await call.node.reload_configuration(extra_path)
     after_restart = f"; restart required for: {', '.join(pending)}" if pending else ""
     return call.ok(f"Config reloaded{after_restart}", extra_path)
+
+
+@route(
+    changes,
+    "revoke-access-tokens",
+    reply=Enveloped(str),
+    query={"owner": Parameter("the name for which the tokens were created")},
+)
+async def revoke_access_tokens(call: ToCall) -> Response:
+    """Revoke an owner's access tokens and login cookies, on all nodes."""
+    owner = call.query("owner")
+    if call.settings.AuthenticationMethod != "token":
+        raise BadRequestError('Nothing was revoked: AuthenticationMethod is not "token"')
+    await call.node.register(RevokeTokens(owner=owner, by=call.by))
+    await asyncio.sleep(1)  # tokens are dated in whole seconds, and the next one must be valid
+    return call.ok(f"Revoked the access tokens of {owner}", owner)
 
 
 @route(changes, "reelect", reply=Enveloped(None))

@@ -29,6 +29,6 @@ async def metrics(call: ToCall) -> Response:
     families = [
         *node_families(call.node),
         *cluster_families(call.node, overview),
-        *request_families(call.api.requests),
+        *request_families(call.api.requests, call.api.failed_logins.count),
     ]
     return Response(render_metrics(families), headers={"content-type": CONTENT_TYPE})

@@ -57,6 +57,9 @@ _DETAIL_CHARACTERS = 600
 def failed_check(server: Instance) -> tuple[str, str, str]:
     """Return a label, a reason and a remedy for a server whose last check failed."""
     outcome, seen = server.last_check_outcome, server.last_seen_timestamp
+    if server.is_outside_networks:
+        fix = "add its address to MySQLTopologyAllowedNetworks and reload, unless it is none of your servers"
+        return "not contacted", f"{server.key} is not contacted, so its state is unknown", fix
     if outcome.has_replied or outcome in _CHECK_FAILURES:
         problem, fix = _CHECK_FAILURES.get(
             outcome, ("is reachable, but cannot be read", "correct that error")

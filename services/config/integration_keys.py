@@ -7,7 +7,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from services.config.addresses import check_endpoint, check_listen_address
+from services.config.addresses import check_endpoint, check_listen_address, check_network
 from services.config.errors import InvalidValueError
 from services.config.keys import key
 from services.config.kinds import (
@@ -78,6 +78,10 @@ class KeyValueKeys(RecoveryKeys):
     ZkAddress: str = key(
         TEXT, "", "ZooKeeper addresses, as `host:2181,host:2181`; needs `orchestray[zookeeper]`", restart=True
     )
+    ZkUser: str = key(
+        TEXT, "", "ZooKeeper user; only it may then change the published keys", restart=True, own=True
+    )
+    ZkPassword: Secret = key(SECRET, NO_SECRET, "password of `ZkUser`", restart=True, own=True)
     EtcdAddress: str = key(
         TEXT, "", "etcd addresses, as `http://host:2379,http://host:2379`", restart=True, own=True
     )
@@ -155,5 +159,11 @@ class ProxyKeys(KeyValueKeys):
         "",
         "host and port on which to listen for HAProxy agent checks, written like `ListenAddress`",
         restart=True,
+        own=True,
+    )
+    HAProxyAgentAllowedNetworks: tuple[str, ...] = key(
+        TextList(check_network),
+        (),
+        "the only addresses or networks whose agent checks are answered; empty: all",
         own=True,
     )

@@ -117,6 +117,14 @@ def check_multi_auth_user(s: Settings) -> str | None:
     return None
 
 
+def _check_zookeeper_login(s: Settings) -> str | None:
+    if ":" in s.ZkUser:
+        return "ZkUser: contains a colon, which ZooKeeper does not allow; put the password in ZkPassword"
+    if s.ZkUser and not s.ZkPassword:
+        return "ZkPassword: is empty, but ZkUser is set; set its password"
+    return None
+
+
 RULES: tuple[Rule, ...] = (
     (("ReplicationLagQuery", "SlaveLagQuery"), _check_lag_query_synonyms),
     (("PostponeReplicaRecoveryOnLagMinutes", "PostponeSlaveRecoveryOnLagMinutes"), _check_postpone_synonyms),
@@ -131,6 +139,7 @@ RULES: tuple[Rule, ...] = (
     *RAFT_RULES,
     (("LeaseMilliseconds", "LeaseRenewMilliseconds"), _check_lease),
     (("HTTPAuthUser", "AuthenticationMethod"), check_multi_auth_user),
+    (("ZkUser", "ZkPassword"), _check_zookeeper_login),
 )
 
 
@@ -211,6 +220,8 @@ def settings_warnings(s: Settings, given: Collection[str]) -> Iterator[tuple[str
         yield "ConsulMaxKVsPerTransaction", f"{s.ConsulMaxKVsPerTransaction} is clamped to {low}..{high}"
     if s.AuthenticationMethod == "basic" and not s.HTTPAuthUser:
         yield "AuthenticationMethod", 'is "basic", but HTTPAuthUser is empty; set a user name'
+    if s.ZkPassword and not s.ZkUser:
+        yield "ZkPassword", "has no effect while ZkUser is empty; set the user"
     yield from unsupported_key_warnings(s)
     yield from _name_check_warnings(s)
     yield from _hook_warnings(s)

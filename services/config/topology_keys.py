@@ -7,7 +7,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from services.config.addresses import check_endpoint
+from services.config.addresses import check_endpoint, check_network
 from services.config.errors import IgnoredValueError, InvalidValueError
 from services.config.filters import check_host_filter, check_pattern
 from services.config.host_credentials import HostCredentials
@@ -90,6 +90,19 @@ class TopologyKeys(ServiceKeys):
     MySQLTopologySSLSkipVerify: bool = key(FLAG, False, "do not verify the servers' certificates")
     MySQLTopologySSLVerifyHostname: bool = key(
         FLAG, False, "also verify that a server's certificate names the host", own=True
+    )
+    MySQLTopologyAllowedNetworks: tuple[str, ...] = key(
+        TextList(check_network),
+        (),
+        "the only addresses or networks in which servers are contacted; empty: all",
+        own=True,
+    )
+    AllowCleartextPasswords: bool = key(
+        FLAG,
+        False,
+        "without verified TLS, still send a password in clear text to a server, the backend or ProxySQL if "
+        "it asks for that, as PAM and LDAP accounts do",
+        own=True,
     )
     MySQLTopologyMaxAllowedPacket: int = key(
         _PACKET, -1, "maximum packet size", never="responses are limited by their timeout"

@@ -9,7 +9,18 @@ from functools import lru_cache
 
 from services.model.keys import InstanceKey
 
-__all__ = ["endpoint_matches", "hostname_matches", "is_address", "is_loopback", "match_nothing"]
+__all__ = [
+    "OUTSIDE_NETWORKS",
+    "endpoint_matches",
+    "hostname_matches",
+    "is_address",
+    "is_allowed",
+    "is_loopback",
+    "match_nothing",
+]
+
+OUTSIDE_NETWORKS = -1
+"""The error number of a connection that was not attempted, because its address is not allowed."""
 
 
 @lru_cache(maxsize=16_384)
@@ -25,9 +36,20 @@ def is_address(host: str) -> bool:
 def is_loopback(host: str) -> bool:
     if not is_address(host):
         return host.lower() == "localhost"
-    address = ipaddress.ip_address(host)
-    mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
-    return (mapped or address).is_loopback
+    return _unmapped_address(host).is_loopback
+
+
+@lru_cache(maxsize=16_384)
+def is_allowed(address: str, networks: tuple[str, ...]) -> bool:
+    """Return whether an IP address is in one of the networks. An empty list allows every address."""
+    return not networks or any(
+        _unmapped_address(address) in ipaddress.ip_network(network, strict=False) for network in networks
+    )
+
+
+def _unmapped_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    address = ipaddress.ip_address(text)
+    return (address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None) or address
 
 
 def match_nothing(*_names: object) -> bool:

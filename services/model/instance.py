@@ -8,6 +8,7 @@ from __future__ import annotations
 from enum import Enum
 
 from services.model.abilities import Feature
+from services.model.addresses import OUTSIDE_NETWORKS
 from services.model.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, ThreadState
 from services.model.commit_wait import CommitWait
 from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, BinlogCoordinates
@@ -400,6 +401,16 @@ class Instance(Value, frozen=True, kw_only=True):
     def required_ack_count(self) -> int:
         """Return the number of semi-sync ACKs that each commit waits for. MariaDB has no such setting."""
         return self.semi_sync_master_wait_count or int(self.is_mariadb and self.semi_sync_master_enabled)
+
+    @property
+    def polled_address(self) -> InstanceKey:
+        """Return the address of the last poll. Unlike a new lookup, it is known to be an allowed one."""
+        return InstanceKey(self.ip_address or self.key.hostname, self.key.port)
+
+    @property
+    def is_outside_networks(self) -> bool:
+        """Return whether the server is not contacted, because of ``MySQLTopologyAllowedNetworks``."""
+        return self.last_check_errno == OUTSIDE_NETWORKS
 
     @property
     def may_be_waiting_for_ack(self) -> bool:

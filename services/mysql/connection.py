@@ -31,6 +31,7 @@ from services.model.keys import InstanceKey
 from services.mysql.errors import (
     AUTHENTICATION_FAILED,
     CERTIFICATE_REFUSED,
+    CLEARTEXT_REFUSED,
     TLS_FAILED,
     ConnectError,
     LostError,
@@ -168,7 +169,8 @@ class Connection:
         try:
             return await attempt(None)
         except ConnectError as error:
-            if error.errno not in (_SECURE_TRANSPORT_REQUIRED, _ACCESS_DENIED):
+            may_send_cleartext = error.errno == CLEARTEXT_REFUSED and login.tls.verifies_server
+            if error.errno not in (_SECURE_TRANSPORT_REQUIRED, _ACCESS_DENIED) and not may_send_cleartext:
                 raise
             try:
                 connection = await attempt(login.tls)
@@ -176,7 +178,8 @@ class Connection:
                 text = f"{unusable.text}; without TLS: {error.text}"
                 raise ConnectError(key, error.outcome, text, error.errno) from None
             except ConnectError as with_tls:
-                if error.errno != _ACCESS_DENIED:
+                lacks_tls = may_send_cleartext and with_tls.errno == TLS_FAILED
+                if with_tls.errno == CLEARTEXT_REFUSED or not (error.errno == _ACCESS_DENIED or lacks_tls):
                     raise
                 # The server did respond, so report the first error.
                 more = f"; with TLS: {with_tls.text}" if CERTIFICATE_REFUSED in with_tls.text else ""
@@ -197,7 +200,7 @@ class Connection:
         greeted: Callable[[], None],
     ) -> Connection:
         loop = asyncio.get_running_loop()
-        raw = await connected_socket(key, deadline, timeout, cls.threads)
+        raw = await connected_socket(key, login.allowed_networks, deadline, timeout, cls.threads)
         try:
             deadline += round_trips.allowance(_GREETING_ROUND_TRIPS, key.hostname)
             await await_greeting(key, raw, deadline, timeout)
@@ -206,6 +209,7 @@ class Connection:
             options: dict[str, Any] = {"ssl": _context_for(key, tls)} if tls else {"ssl_disabled": True}
             driver = SessionDriver(
                 setup=cls.session_setup,
+                allows_cleartext=login.allows_cleartext,
                 host=login.certificate_name or key.hostname,
                 port=key.port,
                 user=login.user,

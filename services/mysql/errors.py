@@ -20,6 +20,7 @@ __all__ = [
     "ACCOUNT_BLOCKED",
     "AUTHENTICATION_FAILED",
     "CERTIFICATE_REFUSED",
+    "CLEARTEXT_REFUSED",
     "TLS_FAILED",
     "ConnectError",
     "LostError",
@@ -35,6 +36,7 @@ CERTIFICATE_REFUSED = "certificate verify failed"
 """OpenSSL's text, which is all that the driver passes on."""
 TLS_FAILED = 2026  # CR_SSL_CONNECTION_ERROR
 AUTHENTICATION_FAILED = 2061  # CR_AUTH_PLUGIN_ERR
+CLEARTEXT_REFUSED = 2049  # CR_SECURE_AUTH
 _UNKNOWN_PLUGIN = 2059  # CR_AUTH_PLUGIN_CANNOT_LOAD
 _DENIED = frozenset({1044, 1045, 1130, 1251, 1524, 1698, 1862, 3118, 3159, 4151})
 """Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""
@@ -139,6 +141,6 @@ def secret_statement() -> Iterator[None]:
 
 
 def is_login_refused(error: MySQLError) -> bool:
-    """Return whether the server has refused the account, at the login or at its first statement."""
+    """Return whether the account cannot log in, or cannot run its first statement."""
     is_denied = isinstance(error, ConnectError) and error.outcome is CheckOutcome.DENIED
-    return is_denied or error.errno in (_PASSWORD_EXPIRED, *ACCOUNT_BLOCKED)
+    return is_denied or error.errno in (_PASSWORD_EXPIRED, CLEARTEXT_REFUSED, *ACCOUNT_BLOCKED)

@@ -29,6 +29,10 @@ class TlsFiles:
     def paths(self) -> tuple[str, str, str]:
         return self.ca, self.certificate, self.private_key
 
+    @property
+    def verifies_server(self) -> bool:
+        return self.verify and (self.verifies_name or bool(self.ca))
+
 
 @dataclass(frozen=True, slots=True)
 class HostAccount:
@@ -57,6 +61,10 @@ class Login:
     """Host filters for the servers that this login never changes."""
     certificate_name: str = ""
     """The name that the server's certificate must have, if the server is reached at another address."""
+    allowed_networks: tuple[str, ...] = ()
+    """No address outside these networks is contacted. If there are none, every address is allowed."""
+    allows_cleartext: bool = False
+    """If True, a server may ask for the password in clear text, even without verified TLS."""
 
     def with_account(self, user: str, password: str) -> Login:
         """Return a login that uses only this account, on every server."""
@@ -97,8 +105,7 @@ def _new_context(files: TlsFiles) -> ssl.SSLContext:
     # An auto-generated server certificate contains no host name and fails strict verification.
     context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", ssl.VerifyFlags(0))
     context.check_hostname = files.verify and files.verifies_name
-    is_verified = context.check_hostname or (files.verify and files.ca)
-    context.verify_mode = ssl.CERT_REQUIRED if is_verified else ssl.CERT_NONE
+    context.verify_mode = ssl.CERT_REQUIRED if files.verifies_server else ssl.CERT_NONE
     if files.certificate:
         context.load_cert_chain(local_path(files.certificate), local_path(files.private_key) or None)
     return context

@@ -224,7 +224,9 @@ class ServerChecks:
         """Return a connect error's outcome and reason. Try HTTP only if the port never responded as MySQL."""
         if error.outcome is CheckOutcome.SILENT and not self.has_responded:
             if self._speaks_http is None:
-                self._speaks_http = await speaks_http(self.key, timeout=self._policy.heartbeat)
+                self._speaks_http = await speaks_http(
+                    self.key, self._login.allowed_networks, timeout=self._policy.heartbeat
+                )
             if self._speaks_http:
                 return CheckOutcome.NOT_MYSQL, "this is not a MySQL server: it speaks HTTP"
         return error.outcome, error.reason

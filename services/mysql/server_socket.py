@@ -13,6 +13,7 @@ from typing import Any
 from services.host import round_trips
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
+from services.model.addresses import OUTSIDE_NETWORKS, is_allowed
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
@@ -20,6 +21,7 @@ from services.mysql.errors import ConnectError
 __all__ = [
     "SERVER_THREADS",
     "ThreadPools",
+    "allowed_addresses",
     "await_greeting",
     "connected_socket",
     "discard_result",
@@ -27,6 +29,7 @@ __all__ = [
     "speaks_http",
 ]
 
+_Addresses = list[tuple[socket.AddressFamily, Any]]
 _GREETING_PEEK_BYTES = 64
 _GREETING_VERSIONS = (0x09, 0x0A, 0xFF)  # protocol 9, 10, or an error packet
 
@@ -55,9 +58,7 @@ def os_error_text(error: OSError) -> str:
     return error.strerror or str(error) or type(error).__name__
 
 
-async def _resolve_addresses(
-    key: InstanceKey, deadline: float, threads: ThreadPools
-) -> list[tuple[socket.AddressFamily, Any]]:
+async def _resolve_addresses(key: InstanceKey, deadline: float, threads: ThreadPools) -> _Addresses:
     with contextlib.suppress(ValueError):
         ip = ipaddress.ip_address(key.hostname)
         family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
@@ -86,13 +87,29 @@ async def _resolve_addresses(
     return addresses
 
 
+def allowed_addresses(key: InstanceKey, addresses: _Addresses, networks: tuple[str, ...]) -> _Addresses:
+    """Return the server's addresses that may be contacted. Raises ConnectError if all of them lie outside."""
+    allowed = [(family, address) for family, address in addresses if is_allowed(address[0], networks)]
+    if addresses and not allowed:
+        names = ", ".join(dict.fromkeys(address[0] for _, address in addresses))
+        text = f"not contacted, because {names} is outside MySQLTopologyAllowedNetworks"
+        # Like a refused certificate, this says nothing about the server's death.
+        raise ConnectError(key, CheckOutcome.REJECTED, text, OUTSIDE_NETWORKS)
+    return allowed
+
+
 async def connected_socket(
-    key: InstanceKey, deadline: float, timeout: float, threads: ThreadPools = SERVER_THREADS
+    key: InstanceKey,
+    networks: tuple[str, ...],
+    deadline: float,
+    timeout: float,
+    threads: ThreadPools = SERVER_THREADS,
 ) -> socket.socket:
+    """Connect to the first of the server's addresses in ``networks`` that accepts. Raises ConnectError."""
     loop = asyncio.get_running_loop()
     # An exception in a local variable would form a reference cycle, and dead servers would cause many.
     failure = CheckOutcome.UNRESOLVED, "the host name resolved to no addresses"
-    for family, address in await _resolve_addresses(key, deadline, threads):
+    for family, address in allowed_addresses(key, await _resolve_addresses(key, deadline, threads), networks):
         raw = socket.socket(family, socket.SOCK_STREAM)
         raw.setblocking(False)
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -161,11 +178,11 @@ async def await_greeting(key: InstanceKey, raw: socket.socket, deadline: float, 
         raise ConnectError(key, CheckOutcome.NOT_MYSQL, f"this is not a MySQL server: {kind}")
 
 
-async def speaks_http(key: InstanceKey, *, timeout: float) -> bool:
+async def speaks_http(key: InstanceKey, networks: tuple[str, ...], *, timeout: float) -> bool:
     """Return whether a silent port responds to an HTTP request. Do not use it on known MySQL servers."""
     loop = asyncio.get_running_loop()
     try:
-        raw = await connected_socket(key, loop.time() + timeout, timeout)
+        raw = await connected_socket(key, networks, loop.time() + timeout, timeout)
     except ConnectError:
         return False
     with raw:

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import inspect
 import re
-from typing import Any
+import ssl
+from typing import Any, NoReturn
 
 import pymysql
 from pymysql.constants import CLIENT, SERVER_STATUS
+
+from services.mysql.errors import CLEARTEXT_REFUSED
 
 __all__ = [
     "CHARSET_ONLY",
@@ -55,11 +58,38 @@ _PERCONA_VERSION = re.compile(r"\d+\.\d+\.\d+-[1-9](?!.*MariaDB)")
 _UNKNOWN_VARIABLE = 1193
 
 
-class SessionDriver(pymysql.connections.Connection):
-    """A PyMySQL connection that runs ``setup`` as part of logging in. It allows several statements."""
+class _CleartextRefusal:
+    """Takes the place of the driver's plugins that would send the password as it is."""
 
-    def __init__(self, *, setup: str = OWN_STATEMENTS, client_flag: int = 0, **options: Any) -> None:
+    def __init__(self, _connection: object) -> None:
+        pass
+
+    def authenticate(self, _packet: object) -> NoReturn:
+        raise pymysql.err.OperationalError(
+            CLEARTEXT_REFUSED,
+            "the server asks for the password in clear text, which was not sent: use TLS with a CA file, or "
+            "set AllowCleartextPasswords to true",
+        )
+
+
+class SessionDriver(pymysql.connections.Connection):
+    """A PyMySQL connection that runs ``setup`` as part of logging in. It allows several statements.
+
+    Without ``allows_cleartext``, it sends a clear-text password only to a server with a verified certificate.
+    """
+
+    def __init__(
+        self,
+        *,
+        setup: str = OWN_STATEMENTS,
+        client_flag: int = 0,
+        allows_cleartext: bool = False,
+        **options: Any,
+    ) -> None:
         self._setup = setup
+        is_verified = getattr(options.get("ssl"), "verify_mode", None) == ssl.CERT_REQUIRED
+        if not (allows_cleartext or is_verified):
+            options["auth_plugin_map"] = dict.fromkeys(("mysql_clear_password", "dialog"), _CleartextRefusal)
         options.setdefault("autocommit", None)
         super().__init__(charset="utf8mb4", client_flag=client_flag | CLIENT.MULTI_STATEMENTS, **options)
 

@@ -14,10 +14,12 @@ from dataclasses import dataclass, field
 from typing import cast
 
 from services.host.limits import raise_open_file_limit
+from services.host.ports import unmapped
 from services.host.times import utc_now
 from services.integrations.proxies.announced_writers import OVERLAP_SECONDS, AnnouncedWriters
 from services.integrations.proxies.haproxy import HOLD, AgentRequestError, agent_check_response
 from services.integrations.proxies.writer_checks import WriterChecks
+from services.model.addresses import is_allowed
 from services.model.keys import InstanceKey
 from services.model.writer_change import WriterChange
 from services.node.interface import Node
@@ -75,7 +77,7 @@ class _Check(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._timer = asyncio.get_running_loop().call_later(_REQUEST_SECONDS, self._reject_unfinished)
-        if not self._agent.admit():
+        if not self._agent.admit(transport.get_extra_info("peername")):
             transport.close()
 
     def data_received(self, data: bytes) -> None:
@@ -172,8 +174,14 @@ class HAProxyAgent:
             elif now - question.asked_at > _FORGET_SECONDS:
                 del self._questions[request]
 
-    def admit(self) -> bool:
+    def admit(self, peer: tuple[str, int] | None) -> bool:
+        """Return whether to read a new connection. ``peer`` is None if the client has reset it already."""
         self.connections += 1
+        if peer is None:
+            return False
+        if not is_allowed(peer[0], self._node.settings.HAProxyAgentAllowedNetworks):
+            self.warn_once(f"{unmapped(peer[0])} gets no reply: it is outside HAProxyAgentAllowedNetworks")
+            return False
         if self.connections > self._max_connections:
             self.warn_once(
                 f"more than {self._max_connections} checks are open, so some get no reply: raise the node's "

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from services.config import Settings
-from services.model.addresses import is_loopback
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
@@ -21,6 +20,7 @@ from services.monitoring.poll_pace import NOTICEABLE_SLOWDOWN
 from services.mysql.errors import CERTIFICATE_REFUSED
 from services.node.certificates import expiring_certificates
 from services.node.feature_grants import missing_feature_grants
+from services.node.security_review import access_weaknesses
 from services.policies.polling import watch_policy
 
 __all__ = ["CHECKS", "Check", "access_warnings", "collect_warnings", "unpolled_keys", "unpolled_servers"]
@@ -55,33 +55,9 @@ def slow_polls(inventory: Inventory, settings: Settings, now: float) -> Iterable
         )
 
 
-def _warn_unrestricted_proxy(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
-    """Warn if any client is trusted as a proxy. This is not a configuration warning, because that would
-    prevent a node with ``--strict-config`` from starting."""
-    is_open = not settings.AuthProxies and not is_loopback(settings.listen_endpoint[0])
-    if settings.AuthenticationMethod == "proxy" and is_open:
-        yield (
-            "AuthProxies: is empty, so any client can claim any user in "
-            f"{settings.AuthUserHeader}; list the addresses of your proxies"
-        )
-
-
 def access_warnings(inventory: Inventory, settings: Settings, _now: float) -> Iterator[str]:
-    """Warn about settings that act differently than in orchestrator. ``orchestray check`` shows these too."""
-    is_verified = settings.MySQLTopologySSLCAFile or settings.MySQLTopologySSLVerifyHostname
-    if not is_verified and not settings.MySQLTopologySSLSkipVerify:
-        is_used = any(server.is_polled_over_tls for server in inventory.instances.values())
-        if is_used or settings.MySQLTopologyUseMutualTLS:
-            yield (
-                "MySQLTopologySSLCAFile: is empty, so the servers' TLS certificates are not verified "
-                "although MySQLTopologySSLSkipVerify is false; set one of the two"
-            )
-    is_local = settings.ListenSocket or is_loopback(settings.listen_endpoint[0])
-    if not settings.has_authentication and not is_local and not settings.ReadOnly:
-        yield (
-            "AuthenticationMethod: is not set, so other hosts cannot register servers or request changes, as "
-            'Kubernetes operators do; set it to "basic", or set ListenAddress to a loopback address'
-        )
+    found = access_weaknesses(settings, inventory.instances.values())
+    return (weakness.warning for weakness in found if weakness.warning)
 
 
 def _warn_observe_only(_inventory: Inventory, settings: Settings, _now: float) -> Iterable[str]:
@@ -105,7 +81,8 @@ def refused_logins(inventory: Inventory, settings: Settings, _now: float) -> Ite
     )
     if not refusing:
         return
-    reachable = [server for server in inventory.instances.values() if server.last_check_outcome.has_replied]
+    replying = (server for server in inventory.instances.values() if server.last_check_outcome.has_replied)
+    reachable = [server for server in replying if not server.is_outside_networks]
     names = ", ".join(map(str, refusing[:_NAMED_MAX])) + (", …" if len(refusing) > _NAMED_MAX else "")
     share = "all" if len(refusing) == len(reachable) else f"{len(refusing)} of the {len(reachable)}"
     yield (
@@ -134,7 +111,6 @@ CHECKS: tuple[Check, ...] = (
     missing_feature_grants,
     alias_warnings,
     access_warnings,
-    _warn_unrestricted_proxy,
     _warn_expiring_certificates,
     _warn_monitored_backend,
 )

@@ -108,7 +108,7 @@ async def _proxy_steps(
         return []
     uses_sha2 = uses_sha2_check(server.version for server in servers)
     with suppress(OSError):
-        if await asyncio.to_thread(why_check_fails, master.instance.key, uses_sha2=uses_sha2):
+        if await asyncio.to_thread(why_check_fails, master.instance.polled_address, uses_sha2=uses_sha2):
             return check_account_steps(master, uses_sha2=uses_sha2)
     return []
 

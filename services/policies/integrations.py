@@ -43,7 +43,7 @@ def key_value_stores(settings: Settings) -> list[KeyValueStore]:
         urls = [_with_scheme(url.strip(), scheme) for url in settings.EtcdAddress.split(",") if url.strip()]
         stores.append(Etcd(urls, settings.EtcdUser, settings.EtcdPassword.reveal(), _tls(settings, "Etcd")))
     if settings.ZkAddress:
-        stores.append(ZooKeeper(settings.ZkAddress))
+        stores.append(ZooKeeper(settings.ZkAddress, settings.ZkUser, settings.ZkPassword.reveal()))
     return stores
 
 

@@ -36,4 +36,6 @@ def login(settings: Settings) -> Login:
             for pattern, entry in settings.MySQLTopologyCredentialsByHost.items()
         ),
         external_sources=settings.ExternalSourceFilters,
+        allowed_networks=settings.MySQLTopologyAllowedNetworks,
+        allows_cleartext=settings.AllowCleartextPasswords,
     )

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from typing import ClassVar
 
 from services.host.times import add_seconds
-from services.registrations.request import Request, RequestContext
+from services.registrations.request import Request, RequestContext, checked_word
+from services.store.attribute_records import TOKEN_REVOCATIONS
 
-__all__ = ["AuditRequest", "UseToken"]
+__all__ = ["AuditRequest", "RevokeTokens", "UseToken"]
 
 _CLOCK_SKEW_SECONDS = 3600
 """How long a used token is remembered after it expires, to allow for clock skew between nodes."""
@@ -38,3 +40,19 @@ class UseToken(Request[bool]):
         until = add_seconds(context.now, context.settings.AccessTokenUseExpirySeconds + _CLOCK_SKEW_SECONDS)
         entry = context.entry("access-token", "logged in", by=self.by)
         return context.add_event(entry, if_true=await context.store.tokens.use(self.token_id, until, entry))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RevokeTokens(Request[None]):
+    """Revokes the access tokens that have been created for an owner so far, with their cookies."""
+
+    affects_topology: ClassVar[bool] = False
+
+    owner: str
+
+    async def carry_out(self, context: RequestContext) -> None:
+        owner = checked_word(self.owner, "the owner")
+        await TOKEN_REVOCATIONS.put(context.store, owner, int(time.time()))
+        entry = context.entry("access-token", f"revoked the tokens of {owner}", by=self.by)
+        await context.store.audit.add(entry)
+        context.events.append(entry)

@@ -14,7 +14,7 @@ from services.model.records.registrations import HostAttribute
 from services.model.records.replication_logins import LoginHistory, LoginTest
 from services.store.store import Store
 
-__all__ = ["DECLINED_REPAIRS", "LOGIN_HISTORIES", "LOGIN_TESTS", "AttributeRecords"]
+__all__ = ["DECLINED_REPAIRS", "LOGIN_HISTORIES", "LOGIN_TESTS", "TOKEN_REVOCATIONS", "AttributeRecords"]
 
 T = TypeVar("T")
 
@@ -45,3 +45,5 @@ class AttributeRecords(Generic[T]):
 LOGIN_HISTORIES = AttributeRecords("replication-logins", LoginHistory)
 LOGIN_TESTS = AttributeRecords("replication-login-test", LoginTest)
 DECLINED_REPAIRS = AttributeRecords("declined-repair", DeclinedRepair)
+TOKEN_REVOCATIONS = AttributeRecords("tokens-revoked", int)
+"""By owner, the Unix time up to which access tokens are revoked."""

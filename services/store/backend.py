@@ -30,6 +30,7 @@ class MySQLBackend:
     user: str
     password: Secret
     tls: TlsFiles | None = None
+    allows_cleartext: bool = False
     connect_timeout_seconds: float = 2.0
     read_timeout_seconds: float = 30.0
     connections: int = 128
@@ -69,6 +70,7 @@ def backend_of(settings: Settings) -> Backend:
         user=settings.MySQLOrchestratorUser,
         password=settings.MySQLOrchestratorPassword,
         tls=files if settings.MySQLOrchestratorUseMutualTLS else None,
+        allows_cleartext=settings.AllowCleartextPasswords,
         connect_timeout_seconds=settings.MySQLConnectTimeoutSeconds,
         read_timeout_seconds=settings.MySQLOrchestratorReadTimeoutSeconds,
         connections=settings.MySQLOrchestratorMaxPoolConnections,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from services.mysql.errors import CLEARTEXT_REFUSED
 from services.store.errors import (
     StoreAccessError,
     StoreBusyError,
@@ -78,6 +79,7 @@ _TEXTS: dict[int, tuple[type[StoreError], str]] = {
         StoreSchemaError,
         "the store {path} does not support the engine set in MySQLOrchestratorTableEngine ({error})",
     ),
+    CLEARTEXT_REFUSED: (StoreAccessError, "cannot log in to the store {path}: {error}"),
     _TLS_REQUIRED: (
         StoreAccessError,
         "the store {path} requires TLS: set MySQLOrchestratorUseMutualTLS and the certificate and key files",

@@ -125,6 +125,7 @@ class Session:
             port=backend.port,
             user=backend.user,
             password=backend.password.reveal(),
+            allows_cleartext=backend.allows_cleartext,
             database=database,
             autocommit=False,
             # With FOUND_ROWS, an UPDATE reports the matched rows, as in SQLite.

@@ -63,7 +63,7 @@ PARTS = {
         Part("api", _folders("integration/api", "browser")),
         Part("backends", _folders("integration/backends", "election", "store")),
         Part("raft", _folders("integration/raft")),
-        Part("deployment", _folders("integration/deployment", "integration/sandbox")),
+        Part("deployment", _folders("integration/deployment", "integration/sandbox", "integration/security")),
         Part(
             "installation", _files("integration/deployment", "image", "systemd", "kubernetes", "virtual_ip")
         ),

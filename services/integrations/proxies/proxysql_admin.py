@@ -144,7 +144,11 @@ class ProxySQLAdmin:
         settings = self._settings()
         tls = TlsFiles(ca=settings.ProxySQLAdminSSLCAFile) if settings.ProxySQLAdminUseTLS else None
         return Login(
-            settings.ProxySQLAdminUser, settings.ProxySQLAdminPassword.reveal(), tls, tls_always=True
+            settings.ProxySQLAdminUser,
+            settings.ProxySQLAdminPassword.reveal(),
+            tls,
+            tls_always=True,
+            allows_cleartext=settings.AllowCleartextPasswords,
         )
 
 

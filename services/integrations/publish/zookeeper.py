@@ -23,6 +23,7 @@ Wait = Callable[[Any], Any]
 _THREADS = ThreadPoolExecutor(max_workers=4, thread_name_prefix="zookeeper")
 _KAZOO_LOG = logging.getLogger(f"{__name__}.kazoo")
 _KAZOO_LOG.setLevel(logging.ERROR)  # kazoo warns on every failed connect; the publisher reports outages once
+_DENIED = "denied access: set the ZkUser and ZkPassword that own the keys, or reset their ACL"
 
 
 class ZooKeeper:
@@ -30,12 +31,16 @@ class ZooKeeper:
 
     While disconnected, kazoo queues requests indefinitely. Each request therefore has a timeout, and a
     failure discards the client and its queue. Otherwise a queued write could later publish a stale master.
+
+    With a login, everyone may read the keys, and only that user may change them. A key with other permissions
+    is read as missing, so that it is written again and thereby protected.
     """
 
     name = "ZooKeeper"
 
-    def __init__(self, hosts: str) -> None:
+    def __init__(self, hosts: str, user: str = "", password: str = "") -> None:
         self._hosts = hosts
+        self._user, self._password = user, password
         self._client: Any = None
         self._running: Future[Any] | None = None
         self._lock = threading.Lock()
@@ -52,7 +57,7 @@ class ZooKeeper:
     def _with_client(self, work: Callable[[Any, Wait], T], deadline: float) -> T:
         try:
             from kazoo.client import KazooClient
-            from kazoo.exceptions import KazooException
+            from kazoo.exceptions import KazooException, NoAuthError
             from kazoo.handlers.threading import KazooTimeoutError
         except ImportError:
             raise KeyValueError("needs kazoo: pip install 'orchestray[zookeeper]'") from None
@@ -63,13 +68,25 @@ class ZooKeeper:
         try:
             with self._lock:
                 if self._client is None:
-                    self._client = KazooClient(hosts=self._hosts, timeout=CALL_SECONDS, logger=_KAZOO_LOG)
+                    self._client = KazooClient(
+                        hosts=self._hosts, timeout=CALL_SECONDS, logger=_KAZOO_LOG, **self._login_options()
+                    )
                     self._client.start(timeout=CALL_SECONDS)
                 return work(self._client, wait)
+        except NoAuthError:
+            raise KeyValueError(_DENIED) from None
         except (KazooException, KazooTimeoutError, OSError) as error:
             with contextlib.suppress(KazooException):
                 self._discard_client()
             raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
+
+    def _login_options(self) -> dict[str, Any]:
+        from kazoo.security import make_acl, make_digest_acl
+
+        if not self._user:
+            return {}
+        acl = [make_digest_acl(self._user, self._password, all=True), make_acl("world", "anyone", read=True)]
+        return {"auth_data": [("digest", f"{self._user}:{self._password}")], "default_acl": acl}
 
     def _discard_client(self) -> None:
         """Stop and discard the client. If its thread does not stop, keep it, so that there are never two."""
@@ -84,16 +101,22 @@ class ZooKeeper:
 
     async def write(self, pairs: Mapping[str, str]) -> None:
         def write(client: Any, wait: Wait) -> None:
+            from kazoo.exceptions import NoAuthError
+
             (top, *_) = sorted(pairs)
             wait(client.ensure_path_async(f"/{top}".rpartition("/")[0] or "/"))
             transaction = client.transaction()
             for key, value in sorted(pairs.items()):  # parents sort before their children
                 path = f"/{key}"
                 if wait(client.exists_async(path)):
+                    if client.default_acl:
+                        wait(client.set_acls_async(path, client.default_acl))
                     transaction.set_data(path, value.encode())
                 else:
                     transaction.create(path, value.encode())
             failed = [result for result in wait(transaction.commit_async()) if isinstance(result, Exception)]
+            if any(isinstance(error, NoAuthError) for error in failed):
+                raise KeyValueError(_DENIED)
             if failed:
                 raise KeyValueError(f"rejected the write: {type(failed[0]).__name__} {failed[0]}")
 
@@ -111,8 +134,10 @@ def _walk(client: Any, wait: Wait, path: str) -> Iterator[tuple[str, str]]:
     from kazoo.exceptions import NoNodeError
 
     try:
+        permissions = client.get_acls_async(path) if client.default_acl else None
         value, _ = wait(client.get_async(path))
-        yield path.lstrip("/"), (value or b"").decode(errors="replace")
+        if permissions is None or wait(permissions)[0] == client.default_acl:
+            yield path.lstrip("/"), (value or b"").decode(errors="replace")
         for name in wait(client.get_children_async(path)):
             yield from _walk(client, wait, f"{path.rstrip('/')}/{name}")
     except NoNodeError:

@@ -126,7 +126,7 @@ class _Evidence:
 
     def suggests_reader(self, address: Instance) -> bool:
         """Return whether no server replies there, and the client uses another account than the replicas."""
-        if address.last_check_outcome.has_replied:
+        if address.last_check_outcome.has_replied and not address.is_outside_networks:
             return False
         threads = [thread for thread in self._source.dump_threads if thread.host == address.key.hostname]
         is_foreign_host = bool(threads) and all(thread in self._foreign for thread in threads)

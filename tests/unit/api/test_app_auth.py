@@ -380,6 +380,33 @@ async def test_forged_or_expired_tokens_and_cookies_are_rejected(make_app: Any) 
         assert not await app.may_change({"cookie": f"access-token={cookie}"})
 
 
+async def test_revoking_ends_an_owners_tokens_and_cookies_but_no_others(make_app: Any) -> None:
+    app = await make_app(AuthenticationMethod="token")
+
+    def logged_in(owner: str) -> dict[str, str]:
+        return {"cookie": f"access-token={cookie_for(SECRET, new_token(SECRET, owner, time.time()))}"}
+
+    ann, other, unused = logged_in("ann/dba"), logged_in("Ann/dba"), new_token(SECRET, "ann/dba", time.time())
+    assert await app.may_change(ann)
+    assert (await app.get("/api/revoke-access-tokens?owner=ann/dba", other)).json()["Code"] == "OK"
+    assert not await app.may_change(ann)
+    assert "was revoked" in (await app.get(LOGIN + unused)).text
+    assert await app.may_change(other) and await app.may_change(logged_in("ann/dba"))
+    assert "revoked the tokens of ann/dba, by Ann/dba" in (await app.get("/api/audit")).text
+    assert "orchestray_api_failed_logins_total 2.0" in (await app.get("/metrics")).text
+
+
+async def test_failed_logins_are_all_counted_but_logged_once_in_a_while(make_app: Any) -> None:
+    app = await make_app(AuthenticationMethod="basic", HTTPAuthUser="dba", HTTPAuthPassword="right")
+    for headers in ({}, *[basic("mistyped", "wrong")] * 30):
+        assert (await app.get(READ, headers, peer=REMOTE_IP)).status_code == 401
+    metrics, events = [
+        (await app.get(path, basic("dba", "right"))).text for path in ("/metrics", "/api/events")
+    ]
+    assert "orchestray_api_failed_logins_total 30.0" in metrics
+    assert events.count(f"failed login from {REMOTE_IP}") == 1 and "mistyped" not in events
+
+
 # all routes
 
 

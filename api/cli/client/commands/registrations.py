@@ -87,4 +87,10 @@ REGISTRATIONS = (
         printers.details_key,
         "Remove the host name registered for an instance, so that replicas use its real name",
     ),
+    change(
+        "revoke-access-tokens",
+        "revoke-access-tokens?owner={owner}",
+        printers.message,
+        "Revoke the access tokens and login cookies of an owner (-o), on all nodes",
+    ),
 )

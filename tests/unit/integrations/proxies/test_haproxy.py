@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from pathlib import Path
 
@@ -109,3 +110,22 @@ async def test_only_the_leader_reports_a_state_and_only_for_valid_requests(tmp_p
         node.is_leader = False
         agent.refresh()
         assert await ask(b"writer orders-1 orders\n") == b"\n"
+
+
+@pytest.mark.parametrize(
+    ("networks", "reply"), [([], b"ready up\n"), (["127.0.0.2"], b"ready up\n"), (["127.0.0.1"], b"")]
+)
+async def test_only_the_allowed_networks_are_answered_and_heard(tmp_path, networks, reply):
+    listening = socket.create_server(("127.0.0.1", 0))
+    async with (
+        memory_node(tmp_path, HAProxyAgentAllowedNetworks=networks) as node,
+        await HAProxyAgent(node).start(listening),
+    ):
+        reader, writer = await asyncio.open_connection(*listening.getsockname(), local_addr=("127.0.0.2", 0))
+        writer.write(b"writer orders-1 orders\n")
+        found = b""
+        with contextlib.suppress(ConnectionResetError):
+            found = await asyncio.wait_for(reader.read(), 10)
+        writer.close()
+        assert found == reply
+        assert node.events.last_seq == (0 if reply else 1)

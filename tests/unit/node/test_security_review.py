@@ -1,0 +1,67 @@
+"""``orchestray check`` names each weak setting, and its line removes the weakness."""
+
+import json
+
+import pytest
+
+from api.cli.main import main
+from services.config import from_mapping
+from services.node.security_review import review_security
+from tests.support.paths import ROOT
+
+SECRETS = ("PASSWORD", "API_PASSWORD", "READ_PASSWORD", "RAFT_SECRET", "ZK_PASSWORD")
+ENVIRONMENT = {f"ORCHESTRAY_{name}": "a secret of some length" for name in SECRETS}
+PRODUCTION = json.loads((ROOT / "deploy" / "orchestray.conf.json").read_text()) | {"EnvironmentFile": ""}
+NO_RAFT_TLS = dict.fromkeys(("RaftSSLCertFile", "RaftSSLPrivateKeyFile", "RaftSSLCAFile"), "")
+BACKEND = {
+    "BackendDB": "mysql",
+    "RaftEnabled": False,
+    **{f"MySQLOrchestrator{name}": "orc" for name in ("Host", "Database", "User")},
+}
+
+
+def review(keys):
+    return review_security(from_mapping(keys, env=ENVIRONMENT), ())
+
+
+def test_the_production_configuration_has_no_weakness_and_no_warning():
+    assert review(PRODUCTION) == []
+    assert from_mapping(PRODUCTION, env=ENVIRONMENT, strict=True).warnings == ()
+
+
+@pytest.mark.parametrize(
+    ("change", "keys"),
+    [
+        ({"AuthenticationMethod": ""}, ["AuthenticationMethod"] * 2),
+        ({"AuthenticationMethod": "", "ReadOnly": True}, ["AuthenticationMethod"]),
+        ({"AuthenticationMethod": "proxy"}, ["AuthProxies", "UseMutualTLS"]),
+        ({"AuthenticationMethod": "token"}, ["UseMutualTLS"]),
+        ({"AuthenticationMethod": "multi"}, ["HTTPReadOnlyPassword"]),
+        ({"PrometheusWithoutPassword": True}, ["PrometheusWithoutPassword"]),
+        ({"UseSSL": False}, ["UseSSL"]),
+        (NO_RAFT_TLS, ["RaftSSLCertFile"]),
+        ({**NO_RAFT_TLS, "RaftSecret": ""}, ["RaftSecret", "RaftSSLCertFile"]),
+        ({"MySQLTopologyUseMutualTLS": False}, ["MySQLTopologyUseMutualTLS"]),
+        ({"MySQLTopologySSLSkipVerify": True}, ["MySQLTopologySSLSkipVerify"]),
+        ({"MySQLTopologySSLVerifyHostname": False}, ["MySQLTopologySSLVerifyHostname"]),
+        ({"MySQLTopologySSLVerifyHostname": False, "MySQLTopologySSLCAFile": ""}, ["MySQLTopologySSLCAFile"]),
+        (BACKEND, ["MySQLOrchestratorUseMutualTLS", "MySQLOrchestratorSSLCAFile"]),
+        ({"AllowCleartextPasswords": True}, ["AllowCleartextPasswords"]),
+        ({"MySQLTopologyAllowedNetworks": []}, ["MySQLTopologyAllowedNetworks"]),
+        ({"MySQLTopologyAllowedNetworks": ["0.0.0.0/0"]}, ["MySQLTopologyAllowedNetworks"]),
+        ({"HAProxyAgentAllowedNetworks": []}, ["HAProxyAgentAllowedNetworks"]),
+        ({"ZkAddress": "zk:2181"}, ["ZkUser"]),
+        ({"ProxySQLAdminAddress": "proxy"}, ["ProxySQLAdminUseTLS"]),
+    ],
+)
+def test_each_weak_setting_is_named_and_its_line_fixes_it(change, keys):
+    found = review(weak := PRODUCTION | change)
+    assert [weakness.key for weakness in found] == keys
+    for weakness in found:
+        weak |= json.loads(f"{{{weakness.fix_line}}}")
+    assert review(weak) == []
+
+
+def test_the_template_is_that_configuration(capfd):
+    assert main(["template", "config"]) == 0
+    assert json.loads(capfd.readouterr().out) | {"EnvironmentFile": ""} == PRODUCTION
