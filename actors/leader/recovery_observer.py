@@ -49,6 +49,10 @@ class RecoveryObserver:
     async def require_gtids(self, master: InstanceKey, gtids: str) -> None:
         await self._topology.require_gtids(master, gtids)
 
+    async def forget(self, key: InstanceKey) -> None:
+        await self._topology.synchronise()
+        await self._topology.forget([key])
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         self._send(self._topology.changed(list(keys)))
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from starlette.responses import Response
 
 from api.replies import json_reply
@@ -9,6 +11,7 @@ from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter
 from api.routes.routing import read_router, route
 from api.wire.restart_plans import RollingRestart, restart_plan_to_wire
+from services.changes.cluster_view import patiently
 from services.config import settings_for
 from services.host.times import utc_now, validate_timestamp
 from services.node import routine_work
@@ -36,7 +39,7 @@ async def rolling_restart(call: ToCall, hint: str) -> Response:
         raise BadRequestError(f"since: {error}") from None
     family = routine_work.family_of(call.topology, call.cluster(hint).master_key)
     master = family.cluster.master_key
-    await node.poll(master, tuple(server.key for server in family.servers(call.topology)))
+    await patiently(partial(node.poll, master, tuple(server.key for server in family.servers(call.topology))))
     now = utc_now()
     former_master = await routine_work.master_at(node, family, since) if since else master
     setup = await node.read_setup(master) if call.flag("start") else None

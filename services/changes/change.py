@@ -49,6 +49,10 @@ class ChangeObserver(FreshViews, Protocol):
         """Add to the required GTIDs of the cluster record, and store it. Raises NodeError or StoreError."""
         ...
 
+    async def forget(self, key: InstanceKey) -> None:
+        """Stop monitoring a server, with its stored tags already in effect. Raises NodeError."""
+        ...
+
     def changed(self, keys: tuple[InstanceKey, ...]) -> None:
         """Request a new poll of the servers that were changed."""
         ...

@@ -8,8 +8,10 @@ from collections import deque
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from services.analysis.families import Family, families_of
+from services.changes.cluster_view import patiently
 from services.config import settings_for
 from services.host.times import add_seconds, utc_now
 from services.model.durability_policy import is_excluded_from_automation
@@ -17,8 +19,12 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
 from services.model.records.recoveries import NOT_MASTER_RECOVERY
-from services.model.request_errors import NodeError, UnknownInstanceError
-from services.model.tags import RETIRED
+from services.model.request_errors import (
+    NodeError,
+    RequestUnconfirmedError,
+    UnavailableError,
+    UnknownInstanceError,
+)
 from services.model.topology.tree import Cluster, Topology
 from services.node.interface import Node
 from services.node.verdicts import read_stored_blockers
@@ -29,7 +35,6 @@ from services.planning.setup.model import ServerSetup
 from services.policies.operations import operation_policy
 from services.recovery.failover.outlook import build_outlook, simulate_master_failure
 from services.registrations.servers import BeginDowntime, EndDowntime
-from services.registrations.tags_and_pools import PutTag
 from services.store.recoveries import RecoveryFilter
 
 __all__ = ["await_readers", "family_of", "master_at", "restart_plan", "retire"]
@@ -53,12 +58,12 @@ def family_of(topology: Topology, key: InstanceKey) -> Family:
 
 async def await_readers(node: Node, key: InstanceKey) -> int:
     """Wait for the clients of a downtimed server to leave, and return how many are still active."""
-    deadline = time.monotonic() + _DRAIN_SECONDS
+    deadline, count = time.monotonic() + _DRAIN_SECONDS, partial(node.count_clients, key)
     await asyncio.sleep(_NOTICE_SECONDS)
-    counts = deque([await node.count_clients(key)], maxlen=_SAMPLES)
+    counts = deque([await patiently(count)], maxlen=_SAMPLES)
     while (any(counts) or len(counts) < _SAMPLES) and time.monotonic() < deadline:
         await asyncio.sleep(_COUNT_SECONDS)
-        counts.append(await node.count_clients(key))
+        counts.append(await patiently(count))
     return max(counts)
 
 
@@ -69,7 +74,7 @@ async def _is_healing_paused(node: Node, cluster: Cluster, topology: Topology) -
 
 
 async def retire(node: Node, request: OperationRequest, *, dry_run: bool) -> OperationResult:
-    """Drain a server, run the operation on it, then tag and forget it. Raises NodeError."""
+    """Drain a server, and run the operation that retires it. Raises NodeError."""
     key, by = request.key, request.by
     family = family_of(node.topology, key)
     is_paused = await _is_healing_paused(node, family.cluster, node.topology)
@@ -80,28 +85,33 @@ async def retire(node: Node, request: OperationRequest, *, dry_run: bool) -> Ope
     server = node.topology.instances.get(key)
     is_draining = bool(planned.plan.steps) and server is not None and not is_excluded_from_automation(server)
     try:
-        if is_draining:
-            downtime = BeginDowntime(
-                key=key, owner=by or "orchestray", reason="retiring", seconds=_RETIRING_SECONDS, by=by
-            )
-            await node.register(downtime)
-        if planned.plan.steps:
-            await await_readers(node, key)
-        clients = await node.count_clients(key, with_idle=True) if planned.plan.steps else 0
+        clients = await _drain(node, request, is_downtime_due=is_draining) if planned.plan.steps else 0
         result = await node.operate(request, dry_run=False)
     except NodeError:
         if is_draining:
             with suppress(NodeError):
                 await node.register(EndDowntime(key=key, by=by))
         raise
-    await node.register(PutTag(key=key, name=RETIRED, by=by))  # a server that is down has no operation
-    await node.forget(key)
-    await node.register(EndDowntime(key=key, by=by))  # any downtime would hide its return
     if clients:
         warning = f"it still has {pluralize(clients, 'client connection')}, and its data is no longer updated"
         plan = replace(result.plan, warning="; ".join(filter(None, (result.plan.warning, warning))))
         return replace(result, plan=plan)
     return result
+
+
+async def _drain(node: Node, request: OperationRequest, *, is_downtime_due: bool) -> int:
+    """Give the readers time to leave, and return how many client connections remain."""
+    key, by = request.key, request.by
+    downtime = BeginDowntime(
+        key=key, owner=by or "orchestray", reason="retiring", seconds=_RETIRING_SECONDS, by=by
+    )
+    try:
+        if is_downtime_due:
+            await patiently(partial(node.register, downtime))
+        await await_readers(node, key)
+        return await patiently(partial(node.count_clients, key, with_idle=True))
+    except RequestUnconfirmedError as error:
+        raise UnavailableError(f"nothing was done, because {error}: try again") from None
 
 
 async def restart_plan(

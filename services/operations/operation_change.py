@@ -26,8 +26,9 @@ from services.model.records.recoveries import OPERATION, AnalysisEntry, AuditEnt
 from services.model.records.registrations import InstanceTag
 from services.model.records.replication_logins import Occasion
 from services.model.request_errors import NodeError
-from services.model.tags import RETIRED, SKIPPED_TRANSACTION
+from services.model.tags import SKIPPED_TRANSACTION
 from services.operations.progress import request_entry
+from services.operations.retirement import forget_retired
 from services.operations.takeover_hooks import takeover_hook_context, takeover_hook_result
 from services.planning.operations.kinds import Hooks, OperationKind, kind_of, plan_operation
 from services.planning.operations.request import OperationRequest
@@ -204,7 +205,7 @@ class OperationChange(Change):
             )
         outcome = await OperationRun(run.env, run.lock.stop_reason).run(self.plan, self._servers)
         self.failures = (*self.plan.left_out.items(), *outcome.failures.items())
-        await _tag_if_retired(self._runner.store, self.plan, outcome)
+        await _forget_if_retired(self._runner, self.plan, outcome)
         return conclusion_of(self._runner.store, run, self.plan, outcome)
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
@@ -216,20 +217,22 @@ class OperationChange(Change):
         await self.make_plan(polled)
 
 
-async def resume_operation(store: Store, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
+async def resume_operation(
+    runner: ChangeRunner, run: ChangeRun, entries: Sequence[JournalEntry]
+) -> Conclusion:
+    store = runner.store
     if kind_of(run.recovery.type).restores_channel:
         await load_former_channels(store, run, run.recovery.analysis_entry.cluster_id)
     resumed = OperationRun(run.env)
     outcome = await resumed.resume(entries)
     plan = resumed.plan or Plan(name=run.recovery.type, subject=run.subject, steps=())
-    await _tag_if_retired(store, plan, outcome)
+    await _forget_if_retired(runner, plan, outcome)
     return conclusion_of(store, run, plan, outcome)
 
 
-async def _tag_if_retired(store: Store, plan: Plan, outcome: ChangeResult) -> None:
-    """Tag the server while its journal is open, so that after a crash the next leader does."""
+async def _forget_if_retired(runner: ChangeRunner, plan: Plan, outcome: ChangeResult) -> None:
     if plan.name == RETIRE and not outcome.error:
-        await store.tags.put(InstanceTag(key=plan.subject, name=RETIRED, value=""))
+        await forget_retired(runner, plan.subject)
 
 
 async def load_former_channels(store: Store, run: ChangeRun, cluster_id: str) -> None:

@@ -15,6 +15,7 @@ from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
 from services.changes.runner import ActiveChange
 from services.changes.saved_transactions import SaveError, TransactionSaver, report_saved
+from services.changes.step_errors import RecoveryInterruptedError
 from services.host.timeouts import wait_for
 from services.model.gtid import GtidSet
 from services.model.keys import NO_KEY, InstanceKey
@@ -24,9 +25,11 @@ from services.mysql.session import LeaderLease
 from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
 from services.operations.old_connections import OldConnections, handle_old_connections
 from services.operations.operation_change import AlreadyDoneError, OperationChange, ViewOf, resume_operation
+from services.operations.retirement import forget_retired
 from services.planning.operations.kinds import Driver, kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
+from services.planning.operations.retirement import RETIRE
 from services.planning.plan import PLAN_CHANGED, Plan
 from services.planning.step_kinds import StepKind
 from services.policies.polling import login
@@ -124,10 +127,16 @@ class OperationService:
                     error=error,
                     old_master_clients=clients.found,
                 )
+        if request.name == RETIRE and not dry_run:  # a server that is down has no step to journal
+            try:
+                await forget_retired(self._runner, request.key)
+            except RecoveryInterruptedError as error:
+                raise RequestUnconfirmedError(f"{error}: try again") from None
+            return OperationResult(plan=change.plan, instances=change.view.instances)
         return OperationResult(plan=change.plan, failures=change.failures)
 
     async def _resume(self, run: ChangeRun, entries: Sequence[JournalEntry]) -> Conclusion:
-        conclusion = await resume_operation(self._runner.store, run, entries)
+        conclusion = await resume_operation(self._runner, run, entries)
         active = self._runner.active(run.recovery.analysis_entry.cluster_id)
         if active is not None and run.settings.CloseConnectionsAfterTakeover:
             self._runner.follow_ups.start(self._old_connections(active, conclusion.outcome.successor_key))

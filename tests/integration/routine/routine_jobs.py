@@ -98,10 +98,10 @@ class RunningJob:
 
 
 @contextmanager
-def empty_server(cluster, mysqld):
+def empty_server(cluster, mysqld, name="new"):
     """Start a new server with the recommended option file, and no account."""
     options = dict(cluster.servers[1].options)
-    server = MySQLServer(mysqld, cluster.topology.folder / "new", options, die_with_parent=True)
+    server = MySQLServer(mysqld, cluster.topology.folder / name, options, die_with_parent=True)
     try:
         server.start()
         yield server

@@ -61,6 +61,23 @@ def test_it_refuses_before_it_restarts_anything(server_binary):
         assert starts_of(cluster.servers) == before
 
 
+@pytest.mark.essential_cases("mariadb")
+def test_a_rolling_restart_and_a_retirement_are_completed(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
+        old, new = cluster.servers
+        cluster.start_node(**SETTINGS | UNMANAGED).await_record()
+        cluster.write(1, pause=0.1)
+        cluster.supervise(delay=0.1)
+        before = starts_of(cluster.servers)
+        restart_all(cluster)
+        assert set(before).isdisjoint(starts_of(cluster.servers))
+        assert cluster.master() is new and cluster.source_of(old) == new.port
+        cluster.assert_no_data_loss()
+        run_command(cluster, "retire", "-i", old.key)
+        assert str(old.key) not in cluster.node.instances() and not downtimed(cluster)
+        assert old.variable("read_only") == "1" and not old.query("SHOW REPLICA STATUS")
+
+
 def test_a_failed_command_and_a_server_that_does_not_restart_stop_it(server_binary):
     with self_healing_cluster(server_binary) as cluster:
         master = cluster.start_node(**SETTINGS).wait_settled()
