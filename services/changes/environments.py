@@ -20,12 +20,15 @@ from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import OPERATION, DeposedMaster, JournalEntry, Recovery
+from services.model.records.registrations import InstanceTag
 from services.model.request_errors import NodeError
+from services.model.tags import MISSING_CHANNEL, TagTerm
 from services.mysql.session import LeaderLease
 from services.planning.operations.kinds import kind_of
 from services.policies.polling import login
 from services.policies.recovery import timing
 from services.store.errors import MasterChangedError, StoreError
+from services.store.schema import LONGEST_NAME
 from services.store.store import Store
 
 __all__ = ["Environments", "dry_run_environment"]
@@ -143,6 +146,13 @@ class _ClusterInStore:
         if view.unread:
             raise RecoveryInterruptedError(f"{view.unread[0]} has not been polled yet")
         return write_gate(WriteReason.ROLLBACK, master, master, view.with_strays).refusal
+
+    async def record_missing_channels(self, master: InstanceKey, sources: Sequence[InstanceKey]) -> None:
+        if sources:
+            names = ",".join(map(str, sources))[:LONGEST_NAME]
+            await self.store.tags.put(InstanceTag(key=master, name=MISSING_CHANNEL, value=names))
+        elif master in await self.store.tags.keys_with(MISSING_CHANNEL):
+            await self.store.tags.remove(TagTerm(MISSING_CHANNEL), key=master)
 
     async def store_durability(self, master: InstanceKey, record: DurabilityRecord) -> None:
         await self.store.durability.put(self._id, master, record, term=self.lease.term)

@@ -10,6 +10,7 @@ from services.changes.account_checks import AccountChecks
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.appliers import check_applier_not_blocked
+from services.changes.steps.backup_locks import check_no_backup_lock
 from services.changes.steps.blocking_sessions import blocking_sessions
 from services.changes.steps.external_channels import check_can_move
 from services.changes.steps.fencing import exempt_accounts_on
@@ -44,6 +45,7 @@ _NEED_APPLIER = frozenset(
     }
 )  # fmt: skip
 """Steps that stop the SQL thread or wait for it."""
+_REMOVE_CHANNEL = (StepKind.FORGET_SOURCE, StepKind.ATTACH_EXTERNAL, StepKind.DETACH_EXTERNAL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +188,8 @@ class _Checks:
         await check_applier_not_blocked(
             step, session, by_lock=_needs_applier(step, server), by_semi_sync=step in self._may_hang
         )
+        if step.kind in _REMOVE_CHANNEL:
+            await check_no_backup_lock(step, session)
         if step.source in self._catching_up:
             return
         if is_move and step.source != server.master_key:

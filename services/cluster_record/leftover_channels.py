@@ -1,8 +1,8 @@
-"""Recognizes the channel that a restore from its time as a replica leaves on the recorded master.
+"""Recognizes a channel that the recorded master still has from its time as a replica.
 
-Such a channel points to one of the master's own replicas, and by default starts with the server. Taken at
-face value, it makes the two co-masters, or the master a replica once that server loses its source. So the
-master is treated as having no source.
+A restore brings one back. It points to one of the master's own replicas, and by default starts with the
+server. A backup lock during a promotion leaves one too, which is disconnected. Taken at face value, such a
+channel makes the master a co-master or a replica. So the master is treated as having no source.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ def ignore_leftover_channel(before: Instance, polled: Instance, source: Instance
         return polled
     has_restarted = not is_same_run(before.started_at, polled.started_at)
     if before.leftover_source == NO_KEY:
-        is_leftover = _has_appeared_with_restore(before, polled, has_restarted=has_restarted)
+        is_leftover = _was_disconnected(polled) or _has_appeared_with_restore(
+            before, polled, has_restarted=has_restarted
+        )
     else:
         was_started = before.leftover_receiver_state is ThreadState.STOPPED is not polled.receiver_state
         is_leftover = before.leftover_source == polled.master_key and (has_restarted or not was_started)
@@ -41,6 +43,12 @@ def ignore_leftover_channel(before: Instance, polled: Instance, source: Instance
     leftover = {"leftover_source": polled.master_key, "leftover_receiver_state": polled.receiver_state}
     master = without_source(with_fields(polled, leftover))
     return master if is_still_master(master, source) else polled
+
+
+def _was_disconnected(polled: Instance) -> bool:
+    """Recognize a channel whose SQL thread could not be stopped. A detached replica keeps both running."""
+    threads = polled.receiver_state, polled.applier_state
+    return polled.master_key.is_detached and threads == (ThreadState.STOPPED, ThreadState.RUNNING)
 
 
 def _has_appeared_with_restore(before: Instance, polled: Instance, *, has_restarted: bool) -> bool:
@@ -80,6 +88,13 @@ def leftover_channel_advice(master: Instance) -> Advice:
     """Describe the master's leftover channel and the command that removes it. It is empty if it has none."""
     if master.leftover_source == NO_KEY:
         return NO_ADVICE
+    if master.leftover_source.is_detached:
+        return Advice(
+            f"the master {master.key} has a leftover, disconnected replication channel, as after a promotion "
+            "during a backup",
+            "once no backup runs there, remove it with ",
+            Command("reset-replica", master.key),
+        )
     state = "stopped" if master.leftover_receiver_state is ThreadState.STOPPED else "running"
     return Advice(
         f"the master {master.key} has a leftover, {state} replication channel to "

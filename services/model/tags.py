@@ -22,6 +22,7 @@ __all__ = [
     "EXPOSED_READERS",
     "INCOMPLETE_COPY",
     "INCOMPLETE_REWIND",
+    "MISSING_CHANNEL",
     "NEEDS_ACCEPT_LOSS",
     "RETIRED",
     "SKIPPED_TRANSACTION",
@@ -45,6 +46,8 @@ UNVERIFIED_TABLES = "unverified-tables"
 """The tag of an old master that crashed with non-transactional tables, which its value names."""
 EXPOSED_READERS = "exposed-readers"
 """The tag of an old master whose binary log readers may have received transactions that were then lost."""
+MISSING_CHANNEL = "missing-external-channel"
+"""The tag of a master on which the channels to the external sources in its value could not be created."""
 RETIRED = "retired"
 """The tag of a server that was removed for good. It is rediscovered only if it replicates again."""
 _NEGATION_PREFIXES = ("~", "!")

@@ -401,7 +401,7 @@ class Inventory(NamedInstances):
                 continue
             merged = self._without_deposed_source(merge(known, seen, now=now, utc=utc))
             failed = self._new_partial_failure(merged)
-            merged = self._ignore_leftover_channel(known, self._put(merged))
+            merged = self._ignore_leftover_channel(known, self._put(merged), now)
             self.semi_sync.on_full_report(known, merged, now)
             self.cluster_records.polled(known, merged)
             ended = self._outcome_messages.after_poll(known, merged)
@@ -455,7 +455,10 @@ class Inventory(NamedInstances):
         is_stopped = instance.receiver_state is not ThreadState.RUNNING
         return as_promoted(instance, None) if is_promoted and is_stopped else instance
 
-    def _ignore_leftover_channel(self, before: Instance, polled: Instance) -> Instance:
+    def _ignore_leftover_channel(self, before: Instance, polled: Instance, now: float) -> Instance:
+        if polled.master_key.is_detached and not polled.read_only:
+            self.cluster_records.update(now)  # the record may not show its promotion yet
+            polled = self._instances[polled.key]
         master = ignore_leftover_channel(before, polled, self._instances.get(polled.master_key))
         return polled if master is polled else self._put(master)
 

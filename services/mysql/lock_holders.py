@@ -10,7 +10,7 @@ from services.model.plurals import name_list
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import StatementError
 
-__all__ = ["find_lock_holder"]
+__all__ = ["find_lock_holder", "name_sessions"]
 
 _HOLDERS = (
     "SELECT PROCESSLIST_ID AS id FROM performance_schema.metadata_locks JOIN performance_schema.threads "
@@ -58,9 +58,10 @@ def _seconds(row: Row) -> int:
 
 
 def _named(rows: Sequence[Row]) -> LockHolder:
+    return LockHolder(0 if rows[1:] else int(rows[0]["Id"]), name_sessions(rows))
+
+
+def name_sessions(rows: Sequence[Row]) -> str:
+    """Name one or more rows of the process list."""
     names = name_list([f"{row['Id']} ({row['User']}@{row['Host']})" for row in rows])
-    return (
-        LockHolder(0, f"the sessions {names}")
-        if rows[1:]
-        else LockHolder(int(rows[0]["Id"]), f"session {names}")
-    )
+    return f"the sessions {names}" if rows[1:] else f"session {names}"

@@ -31,6 +31,9 @@ class MemoryCluster:
     async def is_master(self, server):
         return self.knows_master and any(new == server for _, new in self.promotions)
 
+    async def record_missing_channels(self, master, sources):
+        pass
+
     async def why_not_reopen(self, server):
         return ""
 
