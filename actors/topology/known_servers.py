@@ -38,7 +38,7 @@ from services.monitoring.store_sync import StoreSync
 from services.mysql.active_clients import count_active_clients, list_connections
 from services.mysql.errors import MySQLError
 from services.node.hostnames import look_up, refresh_hostnames
-from services.node.setup_survey import read_setup
+from services.node.memory_survey import read_restart_setup
 from services.planning.setup.model import ServerSetup
 from services.policies.polling import login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
@@ -394,7 +394,7 @@ class KnownServers:
 
     async def read_setup(self, key: InstanceKey) -> ServerSetup | None:
         known = self.now().instances.get(key)
-        return None if known is None else await read_setup(known, self._settings())
+        return None if known is None else await read_restart_setup(known, self._settings())
 
     async def forget(self, keys: list[InstanceKey]) -> None:
         """Remove servers from memory and the store. Raises UnknownInstanceError before removing any."""

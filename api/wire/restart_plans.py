@@ -71,6 +71,8 @@ class RollingRestart(TypedDict):
     Notes: list[str]
     WritableStart: str
     """The correction of the master's option file, if that is known to start it writable."""
+    MemoryEffect: str
+    """What a restart does to the MEMORY tables, if there are any. Only ``start`` lists them."""
     Servers: list[RestartTurn]
     """The servers in the order of their restarts."""
 
@@ -98,6 +100,7 @@ def restart_plan_to_wire(
         "Refusal": plan.refusal,
         "Notes": list(plan.notes),
         "WritableStart": plan.writable_start,
+        "MemoryEffect": plan.memory_effect,
         "Servers": [_turn_to_wire(turn, topology, readers, hosts) for turn in plan.turns],
     }
 

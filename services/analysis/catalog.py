@@ -212,6 +212,11 @@ _ROWS = (
         _Code.WRITABLE_REPLICA, _SERVER, "A replica accepts writes.",
         Prose(Command("set-read-only"), ", and correct its option file."),
     ),
+    (
+        _Code.MEMORY_TABLES, _SERVER,
+        "A restart has emptied MEMORY tables, which left errant transactions or stopped the SQL thread.",
+        Prose(Command("reconcile-memory-tables"), ", and convert the tables to InnoDB."),
+    ),
     (_Code.ERRANT_GTID, _SERVER, "A replica has transactions that its master lacks.", _REBUILD),
     (_Code.REPLICA_DIFFERS, _SERVER, "A server has skipped a transaction, so its data may differ.", _REBUILD),
     (
@@ -244,12 +249,12 @@ _ROWS = (
     ),
     (
         _Code.EXTERNAL_SOURCE, _SERVER,
-        "The master's channel from outside the cluster is undeclared or broken, or cannot move.",
+        "The master's channel from outside the cluster is undeclared, broken or missing, or cannot move.",
         "Repair the channel, and list its source in `ExternalSourceFilters`.",
     ),
     (
         _Code.LEFTOVER_CHANNEL, _SERVER,
-        "The master has a channel to one of its own replicas, as after a restore.",
+        "The master still has a channel from its time as a replica, after a restore or a backup lock.",
         "Remove the channel with `reset-replica`.",
     ),
     (

@@ -97,6 +97,7 @@ class AnalysisCode(str, Enum):
     REPLICA_LAGGING = "ReplicaLaggingStructureWarning"
     REPLICA_DIFFERS = "SkippedTransactionStructureWarning"
     UNVERIFIED_TABLES = "UnverifiedTablesStructureWarning"
+    MEMORY_TABLES = "MemoryTablesEmptiedStructureWarning"
     EXPOSED_READERS = "ExposedReadersStructureWarning"
     NO_SUCCESSOR = "NoSuccessorStructureWarning"
     FAILOVER_BLOCKS_WRITES = "FailoverWouldBlockWritesStructureWarning"

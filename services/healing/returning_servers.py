@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
-from services.changes.cluster_view import ClusterView
+from services.changes.cluster_view import ClusterView, patient_view
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.deposed import fence_deposed
@@ -29,6 +29,7 @@ from services.host.times import seconds_until, utc_now
 from services.model.advice import Advice, joined
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.records.declined_repair import DeclinedRepair
 from services.model.records.recoveries import AuditEntry
 from services.model.rejoin_state import (
@@ -64,7 +65,9 @@ _SESSION_EXIT_SECONDS = 120.0
 """How long after the fence a copy is put off for a rewind that waits for killed sessions."""
 _MAX_REMEMBERED = 200
 _AUTOMATIC = frozenset({"auto", "rebuild"})
-_ERRANT_GTID_OPERATIONS = frozenset({"gtid-errant-inject-empty", "gtid-errant-reset-master"})
+_ERRANT_GTID_OPERATIONS = frozenset(
+    {"gtid-errant-inject-empty", "gtid-errant-reset-master", RECONCILE_MEMORY_TABLES}
+)
 REJOIN_REQUESTS = (REJOIN, *_ERRANT_GTID_OPERATIONS)
 """The operations whose server may be outside its cluster, so that its master must be looked up first."""
 
@@ -393,7 +396,7 @@ class ReturningServers:
     ) -> OperationResult:
         """Rejoin a lost server to its cluster, or fix its errant GTIDs. Raises ChangeRefusedError."""
         key = request.key
-        server = (await self._observer.fresh_view_of(key)).instance(key) or Instance(key=key)
+        server = (await patient_view(self._observer, key)).instance(key) or Instance(key=key)
         loss = await find_former_cluster(self._store, server)
         if loss is None:
             raise ChangeRefusedError(
@@ -402,10 +405,10 @@ class ReturningServers:
             )
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
-            return await self._observer.fresh_view_of(loss.master, (key, *others))
+            return await patient_view(self._observer, loss.master, (key, *others))
 
         if request.name == REJOIN and not dry_run:
-            master = (await self._observer.fresh_view_of(loss.master)).instance(loss.master)
+            master = (await patient_view(self._observer, loss.master)).instance(loss.master)
             if master is not None and master.may_be_waiting_for_ack:
                 await self._rebuilds.donors.unblock(master.key, lease)
         resolved = replace(request, other=loss.master, argument=request.argument or loss.had)

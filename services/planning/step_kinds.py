@@ -115,6 +115,7 @@ class StepKind(str, Enum):
     SKIP_TRANSACTION = "skip-transaction", NoOptions, _REPLICATION, Undo.NOTHING
     FORGET_ERRANT = "forget-errant", NoOptions, (Ability.RELOAD, Ability.REPLICA_VARIABLES), Undo.NOTHING
     INJECT_EMPTY = "inject-empty", NoOptions, (), Undo.NOTHING  # any of several privileges is enough
+    RECONCILE_MEMORY = "reconcile-memory", NoOptions, (Ability.REPLICATION, Ability.RELOAD), Undo.NOTHING
     FLUSH_LOGS = "flush-logs", NoOptions, (Ability.RELOAD,), Undo.NOTHING
     PURGE_LOGS = "purge-logs", PurgeOptions, (Ability.PURGE,), Undo.NOTHING
     KILL_QUERY = "kill-query", KillOptions, (Ability.KILL,), Undo.NOTHING

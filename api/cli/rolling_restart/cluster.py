@@ -87,6 +87,7 @@ class State:
         self.refusal: str = reply["Refusal"]
         self.notes: list[str] = reply["Notes"]
         self.writable_start: str = reply["WritableStart"]
+        self.memory_effect: str = reply.get("MemoryEffect", "")
 
     def server(self, name: str) -> Server:
         if name not in self.servers:

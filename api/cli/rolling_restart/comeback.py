@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
 
 from api.cli.client.options import ClientError
 from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
+from api.cli.rolling_restart.decisions import may_hold_commits, next_command, why_unsafe
+from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 
 __all__ = ["Comeback"]
 
@@ -22,8 +23,9 @@ _SETTINGS = frozenset(
 class Comeback:
     """Its methods return what is still missing, or "". They raise ClientError if waiting cannot help."""
 
-    def __init__(self, api: ClusterApi, before: Server, cluster_before: State) -> None:
+    def __init__(self, api: ClusterApi, before: Server, cluster_before: State, *, reconciles: bool) -> None:
         self._api, self._before, self._cluster_before = api, before, cluster_before
+        self._reconciles, self._has_reconciled = reconciles, False
         self._attempts = Counter[str]()
         self._target: list[int] | None = None
 
@@ -32,47 +34,27 @@ class Comeback:
         server = state.server(self._before.name)
         if not server.is_reachable:
             return f"{server.name} is unreachable: {server.error}"
-        self._check_data(server)
-        if command := next(self._commands(server, state), ""):
+        if why := why_unsafe(self._before, server, reconciles=self._reconciles):
+            raise ClientError(why)
+        if may_hold_commits(self._before, server) and self._api.await_readers(server):
+            raise ClientError(
+                f"{server.name} has started writable, and has clients. Disabling semi-sync would confirm "
+                "their commits: kill those connections first, then set it read-only, and correct its option "
+                "file"
+            )
+        if command := next_command(
+            self._before,
+            server,
+            is_managed=state.is_managed,
+            reconciles=self._reconciles,
+            has_reconciled=self._has_reconciled,
+        ):
             return self._run(command, server)
         if server.replication == "failed":
             raise ClientError(f"replication on {server.name} has failed: {server.error}")
         if server.replication != "running" or server.is_deposed:
             return f"{server.name} does not replicate{server.error and f': {server.error}'}"
         return self._reconnect_replicas(state) or self._catch_up(server, state)
-
-    def _check_data(self, server: Server) -> None:
-        name, before = server.name, self._before
-        if server.runs_events and not before.runs_events:
-            raise ClientError(
-                f"{name} has started its event scheduler, which can write to a replica: run `SET GLOBAL "
-                "event_scheduler = OFF` there now, and correct its option file"
-            )
-        may_hold_commits = server.is_semi_sync_source and not before.is_semi_sync_source
-        if may_hold_commits and not server.is_read_only and self._api.await_readers(server):
-            raise ClientError(
-                f"{name} has started writable, and has clients. Disabling semi-sync would confirm their "
-                "commits: kill those connections first, then set it read-only, and correct its option file"
-            )
-        if server.has_errant_transactions and not before.has_errant_transactions and server.is_read_only:
-            raise ClientError(f"{name} has taken writes since its restart: see `orchestray show`")
-
-    def _commands(self, server: Server, state: State) -> Iterator[str]:
-        before = self._before
-        # First, because a SQL thread that waits for an acknowledgement blocks the other commands.
-        if server.is_semi_sync_source and not before.is_semi_sync_source:
-            yield "disable-semi-sync-master"
-        if before.is_read_only and not server.is_read_only:
-            yield "set-read-only"
-        if server.is_deposed and server.replication == "none":
-            yield "rejoin"
-        if not state.is_managed and not before.is_deposed:  # a policy must record a replica before it acts
-            if server.is_semi_sync_replica != before.is_semi_sync_replica:
-                yield f"{'enable' if before.is_semi_sync_replica else 'disable'}-semi-sync-replica"
-            if before.is_semi_sync_source and not server.is_semi_sync_source:
-                yield "enable-semi-sync-master"
-        if server.replication == "stopped":
-            yield "start-replica"
 
     def _run(self, command: str, server: Server) -> str:
         path = f"{command}/{server.path}{'?force=true' * (command == 'restart-replica')}"
@@ -85,6 +67,7 @@ class Comeback:
             if self._attempts[path] == _ATTEMPTS:
                 raise ClientError(f"{command} of {server.name} has failed: {error}") from None
             return str(error)
+        self._has_reconciled |= command == RECONCILE_MEMORY_TABLES
         advice = ": its option file does not match its role" if command in _SETTINGS else ""
         say(f"  ran {command} on {server.name}{advice}")
         return f"{server.name} needed {command}"

@@ -12,6 +12,7 @@ from api.cli.client.printers import key_text
 from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
 from api.cli.rolling_restart.comeback import Comeback
 from api.cli.rolling_restart.command import RestartCommand
+from api.cli.rolling_restart.decisions import why_not_begin
 from api.cli.rolling_restart.watch import MasterFailedError, Watch
 from services.host.times import add_seconds
 from services.model.plurals import pluralize
@@ -30,10 +31,18 @@ class RollingRestart:
     """Call `prepare`, and then `run`. Both raise ClientError."""
 
     def __init__(
-        self, api: ClusterApi, command: RestartCommand, *, timeout: float, switches_back: bool
+        self,
+        api: ClusterApi,
+        command: RestartCommand,
+        *,
+        timeout: float,
+        switches_back: bool,
+        empties_tables: bool,
     ) -> None:
         self._api, self._command, self._timeout, self._switches_back = api, command, timeout, switches_back
         self._first = api.read(checks_start=True)
+        self._empties_tables = empties_tables
+        self._reconciles = bool(self._first.memory_effect)
         self._watch = Watch(api, self._first.master, timeout)
         self.name = self._first.alias
         self.since = api.since or add_seconds(self._first.now, 1)
@@ -45,15 +54,13 @@ class RollingRestart:
         state, master = self._first, self._first.master
         if self._api.since > state.now:
             raise ClientError(f"--since is in the future: it is now {state.now}")
-        servers = list(state.servers.values())
-        obstacles = [server.obstacle for server in servers if server.obstacle]
-        if reason := state.refusal or "; ".join(obstacles or (one.refusal for one in servers if one.refusal)):
+        if reason := why_not_begin(
+            state, switches_back=self._switches_back, empties_tables=self._empties_tables
+        ):
             raise ClientError(reason)
-        self._command.check(servers)
+        self._command.check(list(state.servers.values()))
         if self._switches_back:
-            name = state.server(state.former_master).name
-            if state.is_former_master_banned:
-                raise ClientError(f"{name} has the promotion rule must_not: change it, or omit --switch-back")
+            state.server(state.former_master)
         lines = list(self._plan_lines(state))
         say(f"Rolling restart of {self.name}, whose master is {master.name}:")
         for line in (*lines, *(f"note: {note}" for note in state.notes)):
@@ -85,6 +92,11 @@ class RollingRestart:
             raise
         skipped = [server.name for server in self._first.servers.values() if server.action == "skip"]
         left = f"; not restarted, because delayed: {', '.join(skipped)}" if skipped else ""
+        if self._reconciles:
+            say(
+                "note: each server lacks the MEMORY rows from before its restart; if rows are ever updated "
+                "or deleted, run TRUNCATE TABLE on the master now"
+            )
         say(f"Done: the master is {self._watch.master.name}{left}")
 
     def _run_steps(self) -> None:
@@ -104,8 +116,8 @@ class RollingRestart:
         state = self._first
         has_replicas = any(peer.source == server.name for peer in state.servers.values())
         wanted = replace(server, is_semi_sync_source=server.is_semi_sync_source and has_replicas)
-        if wanted != server or server.is_deposed:
-            self._watch.until(Comeback(self._api, wanted, state).restore)
+        if wanted != server or server.is_deposed or self._reconciles:
+            self._watch.until(Comeback(self._api, wanted, state, reconciles=self._reconciles).restore)
         is_expected = state.master.is_semi_sync_source and server.source == state.master.name
         if is_expected and not state.is_managed and not server.is_semi_sync_replica:
             command = f"orchestray -c enable-semi-sync-replica -i {server.name}"
@@ -115,7 +127,7 @@ class RollingRestart:
         watch = self._watch
         cluster_before = watch.until(lambda state: self._why_not_now(state, name), seconds=_SETTLE_SECONDS)
         before = cluster_before.server(name)
-        comeback = Comeback(self._api, before, cluster_before)
+        comeback = Comeback(self._api, before, cluster_before, reconciles=self._reconciles)
         say(f"{name}: draining its readers")
         with watch.downtime(before):
             watch.until(lambda state: self._why_not_held(state, name), seconds=_SETTLE_SECONDS)
@@ -133,7 +145,8 @@ class RollingRestart:
             grace_ends_at = time.monotonic() + _PROXY_SECONDS
             watch.until(lambda state: comeback.protection(state) if time.monotonic() < grace_ends_at else "")
         state = watch.until(lambda state: self._why_still_held(state, name) or comeback.service(state))
-        say(f"{name}: replicates, and has caught up{', and acknowledges' * state.server(name).acknowledges}")
+        acknowledges = ", and acknowledges" if state.server(name).acknowledges else ""
+        say(f"{name}: replicates, and has caught up{acknowledges}")
         if before.serves_reads:
             time.sleep(max(0.0, routed_at - time.monotonic()))
 

@@ -14,6 +14,7 @@ from api.cli.client.options import ClientError, parse
 from api.cli.client.profile import environment_with_profile
 from api.cli.rolling_restart.cluster import ClusterApi, say
 from api.cli.rolling_restart.command import RestartCommand
+from api.cli.rolling_restart.decisions import EMPTY_MEMORY_TABLES
 from api.cli.rolling_restart.job import RollingRestart
 from services.registrations.durations import InvalidDurationError, parse_duration_seconds
 
@@ -37,6 +38,9 @@ def _parser() -> argparse.ArgumentParser:
         help="shell command that restarts or upgrades one server; {host} and {port} stand for its address",
     )
     parser.add_argument("--switch-back", action="store_true", help="end with the original master")
+    parser.add_argument(
+        EMPTY_MEMORY_TABLES, action="store_true", help="accept that each restart empties the MEMORY tables"
+    )
     parser.add_argument(
         "--timeout",
         type=_seconds,
@@ -86,6 +90,7 @@ def run(words: Sequence[str]) -> int:
             RestartCommand(arguments.command),
             timeout=arguments.timeout,
             switches_back=arguments.switch_back,
+            empties_tables=arguments.empty_memory_tables,
         )
         job.prepare()
     except (ClientError, KeyboardInterrupt) as error:
@@ -108,5 +113,6 @@ def run(words: Sequence[str]) -> int:
 def _resuming_command(arguments: argparse.Namespace, job: RollingRestart) -> str:
     """Leave out the login, and a URL that holds one."""
     words = ["orchestray", "rolling-restart", job.name, "--command", arguments.command, "--since", job.since]
+    words += [EMPTY_MEMORY_TABLES] * arguments.empty_memory_tables
     words += ["--switch-back"] * arguments.switch_back + ["--timeout", f"{arguments.timeout}s"]
     return shlex.join([*words, *(["-U", arguments.api] if "@" not in (arguments.api or "@") else [])])

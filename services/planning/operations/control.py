@@ -7,8 +7,15 @@ from dataclasses import dataclass
 
 from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
 from services.model.instance import Instance
+from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.topology.merging import has_lossless_settings
-from services.planning.operations import control_gtid, control_logs, control_replication, standby
+from services.planning.operations import (
+    control_gtid,
+    control_logs,
+    control_replication,
+    memory_tables,
+    standby,
+)
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.step_kinds import StepKind
@@ -195,6 +202,12 @@ CONTROLS: Mapping[str, Control] = {
         control_gtid.inject,
         ("it has errant transactions", "its cluster has a writable master"),
         notes=control_gtid.errant_data_notes,
+    ),
+    RECONCILE_MEMORY_TABLES: Control(
+        "Reconcile the errant transactions in which a restarted server emptied its MEMORY tables",
+        memory_tables.why_not_reconcile,
+        memory_tables.reconcile,
+        ("its master is reachable",),
     ),
     "flush-binary-logs": Control("Rotate the binary log", control_logs.why_no_binary_log, control_logs.flush),
     "purge-binary-logs": Control(

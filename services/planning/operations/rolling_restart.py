@@ -12,8 +12,10 @@ from enum import Enum
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.memory_tables import MemoryTables
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.eligibility import PromotionPolicy
+from services.planning.operations.memory_tables import restart_effect, restart_notes, why_restart_would_stop
 from services.planning.operations.routine_checks import absence_of, why_unsupported
 from services.planning.setup.model import ServerSetup
 
@@ -47,6 +49,8 @@ class RestartPlan:
     is_managed: bool
     writable_start: str
     """The correction of the master's option file, if that is known to start it writable."""
+    memory_effect: str = ""
+    """What a restart does to the MEMORY tables, if there are any."""
 
 
 def plan_rolling_restart(
@@ -90,7 +94,13 @@ def plan_rolling_restart(
                 f"{master.key} starts writable, so what a client writes to it right after its restart is "
                 f"lost: {writable_start}",
             )
-    return RestartPlan(tuple(turns), refusal, notes, policy.durability.is_managed, writable_start)
+    memory = MemoryTables() if setup is None else setup.memory_tables
+    refusal = refusal or why_restart_would_stop(
+        memory, master, [one for one in servers if one.key not in done]
+    )
+    notes += restart_notes(memory, is_mariadb=master.is_mariadb)
+    effect = restart_effect(memory, is_mariadb=master.is_mariadb)
+    return RestartPlan(tuple(turns), refusal, notes, policy.durability.is_managed, writable_start, effect)
 
 
 def _why_events_would_write(setup: ServerSetup, policy: PromotionPolicy) -> str:

@@ -8,6 +8,7 @@ from enum import Enum
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.memory_tables import MemoryTables
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 from services.model.versions import Version
 
@@ -74,6 +75,8 @@ class ServerSetup:
     """The quoted name of orchestray's account."""
     has_credentials_row: bool = False
     """Whether that account can read a row from the recommended credentials table."""
+    memory_tables: MemoryTables = field(default_factory=MemoryTables)
+    """It is read only for a rolling restart."""
 
     def boot_value(self, name: str) -> str | None:
         """Return the value after a restart with the same option file, or None if it is unknown."""

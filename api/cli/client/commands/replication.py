@@ -71,6 +71,7 @@ _CONTROL = (
     _action("skip-query", "Skip the statement at which a replica stopped"),
     _action("gtid-errant-reset-master", "Remove errant GTIDs from a replica by running RESET MASTER"),
     _action("gtid-errant-inject-empty", "Inject an empty transaction on the master for each errant GTID"),
+    _action("reconcile-memory-tables", "Reconcile the errant GTIDs that only emptied MEMORY tables"),
     _action("enable-semi-sync-master", "Enable semi-sync on the source side"),
     _action("disable-semi-sync-master", "Disable semi-sync on the source side"),
     _action("enable-semi-sync-replica", "Enable semi-sync on the replica side"),
