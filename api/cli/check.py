@@ -29,6 +29,7 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.node.health_warnings import access_warnings
+from services.node.pool_survey import pool_problems
 from services.node.rewind_survey import rewind_notes
 from services.node.setup_survey import SetupPlan, read_setup_plan
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
@@ -150,6 +151,8 @@ def _cluster_reports(
             given = loaded.keys_given_for(cluster.name, cluster.alias)
             plan = asyncio.run(read_setup_plan(master, servers, effective, given, is_manual=is_manual))
         gaps += _setup_issues(plan)
+        pools = asyncio.run(pool_problems(topology.instances_of(cluster), settings))
+        gaps += (ReadinessIssue(problem.cause, (problem.fix,)) for problem in pools)
         exempt = asyncio.run(_exempt_accounts(master, settings))
         if exempt.unexpected or exempt.routines:
             risk = f"{exempt.message}, also on a replica or a replaced master, where those writes are lost"

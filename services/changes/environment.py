@@ -162,6 +162,10 @@ class ChangeState:
     """Why applications cannot write to a new master although it is writable, or "" if they can."""
     reopened: set[InstanceKey] = field(default_factory=set)
     """The successors that were made writable although the old master was read-only."""
+    positioned: set[InstanceKey] = field(default_factory=set)
+    """The old masters that got their start position while they were still writable, and hold no lock."""
+    fenced_at_admin_port: str | None = None
+    """The executed GTID set of a failed master that responded only at that port, and is replaced anyway."""
     commit_lock: CommitLock | None = None
     """The lock on the old master of a takeover. The caller of the change ends it after the post hooks."""
     side_effects: list[str] = field(default_factory=list)

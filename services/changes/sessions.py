@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
+from services.mysql.admin_port import AdminPort
 from services.mysql.connection import Login
 from services.mysql.errors import ConnectError, LostError
 from services.mysql.session import FencedSession, LeaderLease
@@ -41,12 +42,18 @@ class Sessions:
         self._deferred_errors: dict[InstanceKey, ConnectError] = {}
         self._stopping: dict[InstanceKey, asyncio.Task[None]] = {}
         self._known: dict[InstanceKey, Instance] = {}
+        self._admin_ports: dict[InstanceKey, AdminPort] = {}
         self.is_connect_unanswered: Callable[[InstanceKey], bool] = lambda _key: False
         """Returns whether a pending connection attempt has already exceeded the timeout of `reconnect`."""
 
     def register_instances(self, instances: Iterable[Instance]) -> None:
         """Register servers, so that replication statements name their channels where that is required."""
         self._known.update({instance.key: instance for instance in instances})
+
+    def register_failed_master(self, master: Instance) -> None:
+        """Register the admin port that `reconnect` may use, if the server has one."""
+        if (port := AdminPort.of(master)) is not None:
+            self._admin_ports[master.key] = port
 
     def set_channel_name(self, key: InstanceKey, name: str) -> None:
         """Register the name of a channel that is about to be created, for use in replication statements."""
@@ -110,14 +117,18 @@ class Sessions:
         """Drop the error that `prepare` has deferred for a server, so that its first use connects again."""
         self._deferred_errors.pop(key, None)
 
-    async def reconnect(self, key: InstanceKey) -> FencedSession:
+    async def reconnect(self, key: InstanceKey, *, or_admin_port: bool = False) -> FencedSession:
         """Open a new session, with the short timeout, on a server that may be dead."""
         previous = self._open.pop(key, None)
         if previous is not None:
             await previous.close()
         if self.is_connect_unanswered(key):
             raise ConnectError(key, CheckOutcome.SILENT, "no response to an earlier connection attempt")
-        session = await self._connect(key, self._login, self._lease, timeout=self._timing.reconnect)
+        login, lease, timeout = self._login, self._lease, self._timing.reconnect
+        if or_admin_port and (port := self._admin_ports.get(key)) is not None:
+            session = await FencedSession.open_at_either_port(port, login, lease, timeout=timeout)
+        else:
+            session = await self._connect(key, login, lease, timeout=timeout)
         self._open[key] = session
         return session
 

@@ -92,6 +92,8 @@ class Instance(Value, frozen=True, kw_only=True):
     reported_host: str = ""  # @@report_host
     ip_address: str = ""  # at which it was polled, if its key is a host name
     is_polled_over_tls: bool = False
+    admin_address: str = ""  # empty for extra_port, which listens at the ordinary address
+    admin_port: int = 0  # admin_port or extra_port, if the server listens there
     uptime_seconds: int = 0
     started_at: int = 0  # Unix time, by the server's clock
     server_id: int = 0

@@ -101,10 +101,13 @@ def apply_master_settings(instance: Instance, variables: Sequence[Row]) -> Insta
         values.get(f"replica_{name}") or values.get(f"slave_{name}")
         for name in ("parallel_workers", "preserve_commit_order")
     )
+    admin_address = values.get("admin_address", "")  # without it, MySQL does not listen at admin_port
     return with_fields(
         instance,
         {
             "master_settings": setting_values(values),
+            "admin_address": admin_address,
+            "admin_port": _int_value(values, "admin_port" if admin_address else "extra_port"),
             "may_reorder_commits": keeps_order == "OFF" and workers not in ("0", "1"),
             "skips_marked_events": values.get("replicate_events_marked_for_skip", "").startswith("FILTER"),
         },

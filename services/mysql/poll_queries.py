@@ -49,7 +49,10 @@ _APPLIER_NAMES = (
     "replica_parallel_workers", "replica_preserve_commit_order",
     "slave_parallel_workers", "slave_preserve_commit_order", "replicate_events_marked_for_skip",
 )  # fmt: skip
-_MASTER_SETTINGS = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES + _APPLIER_NAMES}"
+_PORT_NAMES = ("admin_address", "admin_port", "extra_port")
+_MASTER_SETTINGS = (
+    f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES + _APPLIER_NAMES + _PORT_NAMES}"
+)
 """Unlike a SELECT, it does not fail on a version that lacks one of the variables."""
 CLOSING_SETTINGS_QUERY = f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {CLOSING_NAMES}"
 READER_COUNTS = ("Slave_connections", "Slaves_connected", "Threads_connected")

@@ -33,6 +33,7 @@ from services.model.addresses import endpoint_matches
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.semi_sync_names import NEW_NAMES
+from services.mysql.admin_port import AdminPort
 from services.mysql.column_values import flag
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect
@@ -134,10 +135,7 @@ def _lock_query(lease: LeaderLease) -> str:
     )
 
 
-async def _connect_with_lock(
-    key: InstanceKey, login: Login, name: str, fences: str, timeout: float
-) -> PolledServer:
-    connection = await Connection.open(key, login, timeout=timeout)
+async def _with_lock(connection: Connection, name: str, fences: str, timeout: float) -> PolledServer:
     try:
         rows = await connection.query(
             f"{fences}; {HELLO}; SELECT GET_LOCK('{name}', 0) AS taken", timeout=timeout
@@ -148,7 +146,9 @@ async def _connect_with_lock(
         raise
     if rows[2][0]["taken"] != 1:
         connection.abort()
-        raise StatementError(key, "an earlier orchestray statement is still waiting on this server")
+        raise StatementError(
+            connection.key, "an earlier orchestray statement is still waiting on this server"
+        )
     return server
 
 
@@ -163,6 +163,9 @@ class FencedSession:
         self.several_sources = self.several_channels = False
         self.semi_sync_names = NEW_NAMES
         """The semi-sync source plugin's variable names that last worked, or are expected to work."""
+        self.uses_admin_port = False
+        """Whether the session was opened at the admin port, because the ordinary port did not respond."""
+        self._admin_port: AdminPort | None = None
         self._server = server
         self._connection = server.connection
         self._lease = lease
@@ -184,6 +187,17 @@ class FencedSession:
         """
         _require_lease(lease, key)
         return await cls.on(await Connection.open(key, login, timeout=timeout), login, lease, timeout=timeout)
+
+    @classmethod
+    async def open_at_either_port(
+        cls, port: AdminPort, login: Login, lease: LeaderLease, *, timeout: float
+    ) -> FencedSession:
+        """Open a session like ``open``, but at the admin port if only that port responds."""
+        _require_lease(lease, port.server.key)
+        connection, is_admin = await port.connect_to_either(login, timeout=timeout, prefers_ordinary=True)
+        session = await cls.on(connection, login, lease, timeout=timeout)
+        session._admin_port, session.uses_admin_port = port, is_admin
+        return session
 
     @classmethod
     async def on(
@@ -227,7 +241,8 @@ class FencedSession:
         _require_lease(lease, key)
         _check_may_change(login, key)
         name = f"{_lock_name(lease)}:{purpose}"
-        server = await _connect_with_lock(key, login, name, _INDEPENDENT_FENCES, timeout)
+        connection = await Connection.open(key, login, timeout=timeout)
+        server = await _with_lock(connection, name, _INDEPENDENT_FENCES, timeout)
         session = cls(server, lease, login)
         session._lock, session._ping_task = name, asyncio.ensure_future(session._keep_alive())
         return session
@@ -237,7 +252,11 @@ class FencedSession:
 
         Raises the same errors as ``open``, and StatementError if a second session already exists.
         """
-        server = await _connect_with_lock(self.key, self._login, f"{self._lock}:beside", _FENCES, timeout)
+        if (port := self._admin_port) is None:
+            connection = await Connection.open(self.key, self._login, timeout=timeout)
+        else:  # a pool can be full in some of its groups, and the admin port admits few connections
+            connection, _ = await port.connect_to_either(self._login, timeout=timeout, prefers_ordinary=False)
+        server = await _with_lock(connection, f"{self._lock}:beside", _FENCES, timeout)
         holder = self._connection.thread_id
         session = FencedSession(server, self._lease, self._login, lock_holder=holder)
         session._ping_task = asyncio.ensure_future(session._keep_alive())

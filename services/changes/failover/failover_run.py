@@ -38,6 +38,7 @@ from services.changes.step_errors import (
 from services.changes.steps.source_names import alias_map
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.lossless import why_not_lossless
 from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.model.topology.merging import has_lossless_settings
@@ -123,6 +124,7 @@ class DeadMasterRecovery(Supervisor):
         """
         self._policy = restrict_to_co_master(failed, replicas, policy)
         self._env.sessions.register_instances((*below, *replicas))
+        self._env.sessions.register_failed_master(failed)
         self._env.state.before.update({replica.key: replica for replica in replicas})
         self._env.state.names.update(alias_map((failed, *replicas)))
         freeze = plan_freeze(self._cluster_id, failed, replicas)
@@ -165,7 +167,7 @@ class DeadMasterRecovery(Supervisor):
             except MasterReachableError as error:
                 if why := await self._fetch_from_old_master(plan.successor, error):
                     return await self._abandon(error=why)
-                self._frozen = await with_progress(self._env, before)
+                self._frozen = await with_progress(self._env, self._frozen)
             except StepFailedError as error:
                 if error.step.instance == self._failed:
                     return await self._abandon(error=str(error))
@@ -235,22 +237,28 @@ class DeadMasterRecovery(Supervisor):
             )
 
     async def _fetch_from_old_master(self, candidate: InstanceKey, back: MasterReachableError) -> str:
-        """Fetch the extra transactions of a master that restarted read-only, so the failover can continue.
+        """Fetch the extra transactions of a master that restarted read-only or was fenced at its admin port.
 
         Return the reason why the failover must be abandoned instead, or "".
         """
         if not back.surplus:
             return f"the master is not dead: {back}"
-        await self._env.journal.note(
-            f"{self._failed} is back, read-only: {candidate} fetches {back.surplus} from it"
-        )
+        executed, failed = self._env.state.fenced_at_admin_port, self._frozen.failed
+        state = "is back, read-only" if executed is None else "is ahead"
+        await self._env.journal.note(f"{self._failed} {state}: {candidate} fetches {back.surplus} from it")
         try:
             await self._run(plan_fetch(self._frozen, candidate, back.surplus, number=self._next_step()))
         except StepFailedError as error:
-            return (
-                f"{self._failed} is back, read-only, with transactions that could not be fetched ({error}): "
-                f"make it writable with `orchestray -c set-writeable -i {self._failed}`"
-            )
+            if executed is None:
+                return (
+                    f"{self._failed} is back, read-only, with transactions that could not be fetched "
+                    f"({error}): make it writable with `orchestray -c set-writeable -i {self._failed}`"
+                )
+            await self._env.journal.note(f"{back.surplus} could not be fetched: {error}")
+            if why_not_lossless(failed):  # or else no client has seen them succeed
+                failed = replace(failed, executed_gtid_set=executed)
+            # The candidate's relay log may hold a part of them now.
+            self._frozen = await reread_replicas(self._env, replace(self._frozen, failed=failed), {})
         return ""
 
     async def resume(self, entries: Sequence[JournalEntry]) -> ChangeResult:

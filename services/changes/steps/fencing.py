@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from services.model.instance import Instance
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.dialect import dialect_for
-from services.mysql.errors import StatementError, advice_for
+from services.mysql.errors import ConnectError, StatementError, advice_for
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication, is_foreign_write, is_read
@@ -37,6 +37,7 @@ __all__ = [
     "fence",
     "is_fenced",
     "kill_client_sessions",
+    "kill_dump_threads",
     "kill_sessions",
     "kill_waiting_writers",
     "list_clients",
@@ -93,7 +94,15 @@ async def _unblock_read_only(
     session: FencedSession, pending_set: asyncio.Task[None], step: str, timeout: float
 ) -> None:
     """Use a second session to kill the connections and release the commits that block ``pending_set``."""
-    second = await session.second_session()
+    try:
+        second = await session.second_session()
+    except ConnectError:
+        if not session.uses_admin_port:
+            raise
+        # Others occupy that port, which admits few connections. Empty the pool for the next attempt.
+        await asyncio.wait({pending_set})
+        await kill_client_sessions(session, step=step)
+        return
     try:
         while not pending_set.done():
             if await _is_waiting_for_lock(second, session.thread_id):
@@ -166,8 +175,21 @@ async def kill_client_sessions(session: FencedSession, *, step: str) -> frozense
     return frozenset(client.id for client in clients)
 
 
+async def kill_dump_threads(session: FencedSession, *, step: str) -> list[str]:
+    """Disconnect the readers of the binary log, and return their accounts."""
+    rows = [row for row in await session.read(_SESSIONS) if str(row["Command"]).startswith("Binlog Dump")]
+    await _kill(session, (int(row["Id"]) for row in rows), step)
+    return [f"{row['User']}@{row['Host']}" for row in rows]
+
+
 async def kill_sessions(session: FencedSession, clients: Iterable[Client], *, step: str) -> None:
-    for thread_id in sorted(client.id for client in clients):
+    """Kill idle connections last: their locks keep the waiting statements from committing meanwhile."""
+    ordered = sorted(clients, key=lambda client: (client.is_idle, client.id))
+    await _kill(session, (client.id for client in ordered), step)
+
+
+async def _kill(session: FencedSession, thread_ids: Iterable[int], step: str) -> None:
+    for thread_id in thread_ids:
         try:
             await session.act(f"KILL {thread_id}", step=step)
         except StatementError as error:

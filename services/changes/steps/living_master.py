@@ -34,7 +34,7 @@ async def fence_live_master(step: Step, env: Environment) -> None:
         )
     for _ in range(_CONNECT_ATTEMPTS):
         try:
-            session = await env.sessions.reconnect(step.instance)
+            session = await env.sessions.reconnect(step.instance, or_admin_port=True)
             executed = str(await fence_and_read(step, env, session))
         except LostError:
             continue

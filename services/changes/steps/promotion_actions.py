@@ -117,7 +117,7 @@ async def recheck_old_master(step: Step, env: Environment) -> None:
     options = step.options_as(OldMasterOptions)
     for _ in range(_CONNECT_ATTEMPTS):
         try:
-            session = await env.sessions.reconnect(step.instance)
+            session = await env.sessions.reconnect(step.instance, or_admin_port=True)
             if options.has_lost_data:
                 if not await session.is_read_only():
                     raise MasterReachableError(step, "it has been made writable in the meantime")
@@ -134,10 +134,27 @@ async def recheck_old_master(step: Step, env: Environment) -> None:
             continue  # it responded a moment ago, so only a failed reconnect proves that it is dead
         except StatementError as error:
             raise MasterReachableError(step, f"it is reachable, but cannot be fenced: {error.text}") from None
-        if not options.even_if_writable:
+        if options.even_if_writable or env.state.fenced_at_admin_port is not None:
+            return
+        if session.uses_admin_port:
+            await _note_admin_port(step, env, session, executed)
+        else:
             await env.journal.note(_check_old_master(step, env, session, executed))
         return
     raise MasterReachableError(step, "it is reachable, but drops every connection")
+
+
+async def _note_admin_port(
+    step: Step, env: Environment, session: FencedSession, executed: TransactionSet
+) -> None:
+    """Go on with the failover, as the master served no client. Raise MasterReachableError for a fetch."""
+    env.state.fenced_at_admin_port = str(executed)
+    await env.journal.note(f"{step.instance} responds only at its admin port: it was set read-only there")
+    if step.by_position:
+        await env.journal.note(f"without GTID, the last transactions of {step.instance} are not fetched")
+    elif ahead := executed - parse_set(session, step.gtid_set):
+        reason = f"it has {pluralize(ahead.count, 'extra transaction')}: {ahead}"
+        raise MasterReachableError(step, reason, surplus=str(ahead))
 
 
 def _check_old_master(step: Step, env: Environment, session: FencedSession, executed: TransactionSet) -> str:

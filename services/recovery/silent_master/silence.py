@@ -6,6 +6,7 @@ the deadline, so that a short stall causes as few changes as possible and a fail
 - The replicas are read throughout. Any event or heartbeat that a replica receives extends the deadline.
 - Witnesses are restarted so that their connections time out just before the deadline, ready to be re-pointed.
 - Near the deadline, this node connects to the master repeatedly, as a lost SYN is resent only after a second.
+  It also tries the master's admin port. A response there is no sign of life, but allows fencing.
 """
 
 from __future__ import annotations
@@ -28,6 +29,8 @@ from services.host.times import utc_now
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
+from services.mysql.admin_port import AdminPort
+from services.mysql.errors import ConnectError
 from services.planning.failover.witness import Witness, choose_witnesses
 from services.policies.polling import login
 from services.recovery.silent_master.signs_of_life import TrafficMonitor, is_responding
@@ -88,6 +91,7 @@ class SilentMasterWatch:
         self._is_confirmed = False  # by witnesses, since the last sign of life
         self._concluded_at = -math.inf
         self._connects: list[float] = []  # start times of the pending connection attempts
+        self._admin_greeting = asyncio.Event()
         self._must_resume = False
         self._reported = ""
         self._tasks = TaskSet()
@@ -115,6 +119,8 @@ class SilentMasterWatch:
     @property
     def is_connect_unanswered(self) -> bool:
         """Whether a connection attempt has hung for a heartbeat interval, and no later one got a response."""
+        if self._admin_greeting.is_set():
+            return False
         oldest = min(self._connects, default=math.inf)
         limit = self._heartbeat + round_trips.allowance(round_trips.LOGIN, self.master.key.hostname)
         return self.is_past_deadline and time.monotonic() - oldest >= limit
@@ -203,6 +209,7 @@ class SilentMasterWatch:
             if -self._heartbeat / 2 < left <= self._heartbeat + _TICK_SECONDS and now - last >= pause:
                 last = now
                 self._tasks.start(self._connect(now))
+                self._tasks.start(self._try_admin_port())
             await asyncio.sleep(_TICK_SECONDS)
 
     async def _connect(self, began: float) -> None:
@@ -212,6 +219,11 @@ class SilentMasterWatch:
                 self._record_sign_of_life("it accepts connections")
         finally:
             self._connects.remove(began)
+
+    async def _try_admin_port(self) -> None:
+        if (port := AdminPort.of(self.master)) is not None and not self._admin_greeting.is_set():
+            with contextlib.suppress(ConnectError):  # the failover reports it
+                (await port.connect(login(self._settings), self._admin_greeting.set)).abort()
 
     def _restart_time(self, witness: Witness) -> float:
         connect_seconds = math.ceil(self._wait_seconds)

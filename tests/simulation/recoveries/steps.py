@@ -92,6 +92,9 @@ class Steps:
     def facts(self, server: Server) -> dict[str, Any]:
         return polls.facts(self.servers, server, self.now())
 
+    def register_failed_master(self, _master: Instance) -> None:
+        """Do nothing, because no simulated server has an admin port."""
+
     def register_instances(self, _instances: Iterable[Instance]) -> None:
         """Do nothing, because every simulated server has a single channel."""
 

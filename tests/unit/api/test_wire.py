@@ -68,6 +68,8 @@ IsReadOnly Reasons Severity
 """
 
 NOT_ON_THE_WIRE = {
+    "admin_address",
+    "admin_port",
     "has_skipped_transaction",
     "is_half_rewound",
     "exposures",
