@@ -36,7 +36,8 @@ _FRESH_STATISTICS = "SET autocommit = 1 /*!80003 , information_schema_stats_expi
 """MySQL 8 would otherwise return the estimate of up to a day ago."""
 _SHORT_ROW_BYTES = 40
 _FOREIGN_KEYS = (
-    "SELECT ID AS id, REF_NAME AS parent, TYPE AS actions FROM information_schema.{list} WHERE TYPE & 15; "
+    "SELECT ID AS id, FOR_NAME AS child, REF_NAME AS parent, N_COLS AS width, TYPE AS actions "
+    "FROM information_schema.{list} WHERE TYPE & 15; "
     "SELECT ID AS id, REF_COL_NAME AS name FROM information_schema.{list}_COLS"
 )
 """InnoDB's own list needs only PROCESS, and includes the children that the account cannot see."""
@@ -86,7 +87,7 @@ async def read_rewind_facts(connection: Connection, names: Collection[TableName]
         open_transactions=await count_open_transactions(connection),
         other_engines=tuple(str(row["name"]) for row in others),
         tables=tables,
-        foreign_keys=_foreign_keys(keys, columns),
+        foreign_keys=await _foreign_keys(connection, keys, columns),
     )
 
 
@@ -172,20 +173,40 @@ def _text(value: object) -> str:
     return value.decode(errors="replace") if isinstance(value, bytes) else str(value)
 
 
-def _foreign_keys(keys: list[Row], columns: list[Row]) -> tuple[ForeignKey, ...]:
+async def _foreign_keys(
+    connection: Connection, keys: list[Row], columns: list[Row]
+) -> tuple[ForeignKey, ...]:
     referenced: dict[str, list[str]] = {}
     for row in columns:
         referenced.setdefault(_text(row["id"]), []).append(_text(row["name"]))
     found = []
     for row in keys:
-        # A name that Windows reserves, such as aux, gets this suffix on every platform.
-        schema, _, name = _text(row["parent"]).replace("@@@", "").partition("/")
+        names, acts_on_update = referenced.get(_text(row["id"]), []), bool(int(row["actions"]) & _ON_UPDATE)
+        if acts_on_update and len(names) != int(row["width"]):  # MariaDB 12.1: other tables use the ID too
+            names = await _referenced_columns(connection, _table_of(row["child"]), _text(row["id"]))
         found.append(
             ForeignKey(
-                parent=TableName(schema, name),
-                columns=tuple(referenced.get(_text(row["id"]), ())),
+                parent=_table_of(row["parent"]),
+                columns=tuple(names),
                 acts_on_delete=bool(int(row["actions"]) & _ON_DELETE),
-                acts_on_update=bool(int(row["actions"]) & _ON_UPDATE),
+                acts_on_update=acts_on_update,
             )
         )
     return tuple(found)
+
+
+def _table_of(innodb_name: object) -> TableName:
+    # A name that Windows reserves, such as aux, gets this suffix on every platform.
+    schema, _, name = _text(innodb_name).replace("@@@", "").partition("/")
+    return TableName(schema, name)
+
+
+async def _referenced_columns(connection: Connection, child: TableName, constraint: str) -> list[str]:
+    """Return no columns if InnoDB has encoded the child's name. Every update then counts as cascading."""
+    (rows,) = await connection.query(
+        "SELECT REFERENCED_COLUMN_NAME AS name FROM information_schema.KEY_COLUMN_USAGE "
+        f"WHERE {_is_table(child)} AND CONSTRAINT_NAME = {quoted_text(constraint)} "
+        "AND REFERENCED_COLUMN_NAME IS NOT NULL",
+        timeout=_SECONDS,
+    )
+    return [_text(row["name"]) for row in rows]

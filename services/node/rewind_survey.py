@@ -26,7 +26,7 @@ async def rewind_notes(servers: Sequence[Instance], settings: Settings) -> list[
     for server in servers if rewind_features(settings) and len(servers) > 1 else ():
         if not server.is_last_check_valid or server.in_group or not server.log_bin_enabled:
             continue
-        for outcome in await _predict_refusals(server, settings):
+        for outcome in dict.fromkeys(await _predict_refusals(server, settings)):
             found.setdefault(outcome, []).append(server.key)
     return [f"Rewinds of {name_list(keys)} {outcome}" for outcome, keys in found.items()]
 

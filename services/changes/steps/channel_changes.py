@@ -20,6 +20,7 @@ from services.changes.steps.channel_settings import (
 )
 from services.changes.steps.gap_check import check_past_gap
 from services.changes.steps.relay_logs import channel_of, replicates_by_gtid
+from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.replication_account import NO_ACCOUNT
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.mysql.connection import Row
@@ -62,7 +63,7 @@ async def use_gtid(step: Step, env: Environment) -> None:
             return
         if session.dialect.mariadb:
             place = quoted_text(await _gtid_position(step, env, channel))
-            await session.act(f"SET GLOBAL gtid_slave_pos = {place}", step=str(step.number))
+            await set_gtid_slave_pos(step, session, place)
         await change_channel(step, session, session.dialect.by_gtid)
 
 

@@ -80,7 +80,7 @@ async def disable_events(step: Step, env: Environment) -> None:
     status = f"DISABLE ON {'SLAVE' if is_old else 'REPLICA'}"
     try:
         await session.read("SET SESSION sql_log_bin = 0")
-        if not session.dialect.mariadb:
+        if session.dialect.blocks_privileged_writes:
             await session.act(session.dialect.allow_privileged_writes, step=number)
         failures = [why for event in enabled if (why := await _alter_event(step, session, event, status))]
     except StatementError as error:

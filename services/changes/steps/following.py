@@ -21,6 +21,7 @@ from services.changes.steps.relay_logs import (
     parse_set,
     retrieved_by,
 )
+from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.replication_account import NO_ACCOUNT, ChannelTemplate
 from services.changes.steps.source_names import configured_source, source_endpoint, source_of
 from services.model.addresses import endpoint_matches
@@ -120,7 +121,8 @@ async def _start_options(step: Step, env: Environment, session: FencedSession) -
         await check_past_gap(step, env, session)
         if await session.is_read_only():
             await _refuse_if_ahead(step, env, session)
-            if not env.commit_locks.is_held(step.instance):  # otherwise the switch has set it
+            # Otherwise the switch has set it.
+            if not (env.commit_locks.is_held(step.instance) or step.instance in env.state.positioned):
                 await set_start_position(step, env, session)
         else:
             await wait_until_source_has(
@@ -196,16 +198,10 @@ async def set_replica_position(step: Step, session: FencedSession, position: str
     """Set gtid_slave_pos, which omits a MariaDB master's own writes, to ``position``. Return its value."""
     for _ in range(_POSITION_ATTEMPTS):
         try:
-            (row,) = await session.act(
-                f"SET GLOBAL gtid_slave_pos = {position}",
-                step=str(step.number),
-                then="SELECT @@global.gtid_slave_pos AS place",
-            )
+            return await set_gtid_slave_pos(step, session, position)
         except StatementError as error:
             if error.errno != _BEHIND_BINLOG:  # raised under gtid_strict_mode by a concurrent commit
                 raise
-        else:
-            return str(row["place"])
     raise StepFailedError(step, "concurrent commits prevented setting gtid_slave_pos: retry under less load")
 
 

@@ -23,6 +23,7 @@ from services.changes.steps.relay_logs import (
     replicates_by_gtid,
     search_relay_log,
 )
+from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
@@ -168,7 +169,7 @@ async def _skip_on_mariadb(step: Step, env: Environment, session: FencedSession,
         raise StepFailedError(step, f"skipping the transaction would discard its relay log, and {lost}")
     place = quoted_text(",".join({**position, domain: gtid}.values()))
     await session.act(session.dialect.stop_replica, step=str(step.number), timeout=env.timing.stop)
-    await session.act(f"SET GLOBAL gtid_slave_pos = {place}", step=str(step.number))
+    await set_gtid_slave_pos(step, session, place)
 
 
 async def _commit_empty(step: Step, session: FencedSession, gtids: list[str]) -> None:

@@ -110,6 +110,10 @@ async def _attempt_switch(step: Step, env: Environment) -> None:
 async def _prepare_commit_lock(step: Step, env: Environment, old: FencedSession) -> CommitLock | None:
     """Open the session for the lock, unless read_only binds all accounts."""
     if old.dialect.blocks_privileged_writes:
+        if step.options_as(SwitchOptions).sets_position and not _needs_exact_position(step, env):
+            # Later, read_only would have to be lowered while privileged clients are still trying to write.
+            await _set_start_position(step, env, old)
+            env.state.positioned.add(old.key)
         return None
     if step.options_as(SwitchOptions).sets_position:
         # The lock forbids this. A position from before the switch suffices: a replica skips its own events.
@@ -122,6 +126,11 @@ async def _prepare_commit_lock(step: Step, env: Environment, old: FencedSession)
         old.key, exempt, env.login, env.lease, timeout=env.timing.statement
     )
     return env.state.commit_lock
+
+
+def _needs_exact_position(step: Step, env: Environment) -> bool:
+    """A successor that does not log replicated writes can serve only the position at which it started."""
+    return not env.state.before[step.instance].log_replica_updates_enabled
 
 
 async def _set_start_position(step: Step, env: Environment, old: FencedSession) -> None:
@@ -225,11 +234,7 @@ async def _wait_executed(step: Step, env: Environment, new: FencedSession, execu
 
 async def _lock_out_privileged(step: Step, env: Environment, old: FencedSession, lock: CommitLock) -> str:
     """Kill the connections that can write despite read_only, and take the lock. Return the last position."""
-    # A successor that does not log replicated writes can serve only the exact position at which it started.
-    must_be_exact = (
-        step.options_as(SwitchOptions).sets_position
-        and not env.state.before[step.instance].log_replica_updates_enabled
-    )
+    must_be_exact = step.options_as(SwitchOptions).sets_position and _needs_exact_position(step, env)
     for _ in range(_POSITION_ATTEMPTS):
         # The lock waits for the commits of killed sessions, so the pause need not cover both in turn.
         killing = asyncio.ensure_future(_kill_privileged(step, old, lock))

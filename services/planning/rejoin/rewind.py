@@ -20,7 +20,12 @@ from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.rejoin.delete_evidence import has_restarted_since
 from services.planning.rejoin.rebuild import steps_after_copy
 from services.planning.rejoin.rejoin import RejoinRules, extra_transactions, plan_rejoin
-from services.planning.rejoin.rewind_checks import gtid_problems, ordered_gtids, unsafe_settings
+from services.planning.rejoin.rewind_checks import (
+    INNODB_BINLOG,
+    gtid_problems,
+    ordered_gtids,
+    unsafe_settings,
+)
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, RewindOptions
 
@@ -107,6 +112,8 @@ def polled_obstacles(server: Instance) -> Iterator[str]:
     """Yield the lasting obstacles that a poll shows. They can be known while the server is the master."""
     if server.external_channels:
         yield "it has an external replication channel"
+    if server.has_innodb_binlog:  # before its extra transactions are read, which would fail less clearly
+        yield INNODB_BINLOG
     if server.has_skipped_transaction:
         yield "it has skipped a transaction, so its data may differ elsewhere"
     if server.event_scheduler and (server.scheduled_events or not server.sees_all_events):

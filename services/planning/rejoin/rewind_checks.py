@@ -14,6 +14,7 @@ from services.model.transactions import TransactionSet
 from services.planning.rejoin.rewind_tables import ForeignKey, Table, change_problems, predict_table_problems
 
 __all__ = [
+    "INNODB_BINLOG",
     "MAX_BYTES",
     "MAX_ROWS",
     "ServerFacts",
@@ -40,6 +41,8 @@ _REQUIRED = {
     "slave_run_triggers_for_rbr": ("NO", "YES", "LOGGING"),
 }
 """The values that a rewind needs, the recommended one first. A server may lack some of these variables."""
+INNODB_BINLOG = "binlog_storage_engine is innodb instead of unset"
+"""A dump of such a binary log cannot start at a file position."""
 _MAX_LISTED = 20
 
 
@@ -61,8 +64,8 @@ def unsafe_settings(variables: Mapping[str, str]) -> Iterator[str]:
     for name, allowed in _REQUIRED.items():
         if variables.get(name, allowed[0]) not in allowed:
             yield f"{name} is {variables[name]} instead of {allowed[0]}"
-    if variables.get("binlog_storage_engine", "").lower() == "innodb":  # a dump cannot start at a position
-        yield "binlog_storage_engine is innodb instead of unset"
+    if variables.get("binlog_storage_engine", "").lower() == "innodb":
+        yield INNODB_BINLOG
 
 
 def lasting_obstacles(facts: ServerFacts) -> Iterator[str]:

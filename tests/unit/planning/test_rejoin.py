@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.records.cluster_record import ClusterRecord, Member, MemberState, Role
@@ -16,6 +18,7 @@ from services.planning.operations.move_checks import Servers
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rejoin import RejoinRules, plan_rejoin
+from services.planning.rejoin.rewind import plan_rewind
 from tests.support.messages import mentions
 from tests.unit.planning.builders import LOSSLESS, UUIDS, key, master, replica, shorten_gtids, transactions
 
@@ -153,3 +156,14 @@ def test_the_position_of_a_mariadb_copy_without_binary_logs_implies_its_history(
     servers, rules = Servers((old, new), ReplicationPolicy()), RejoinRules(queries_account=True)
     assert isinstance(plan_rejoin(key("m"), key("a"), servers, rules, had="0-1-5"), Plan) is is_complete
     assert ("-c rejoin" in rejoin_advice(old, new)) is is_complete
+
+
+@pytest.mark.parametrize(("file", "is_refused"), [("binlog-000001.ibb", True), ("binlog.000001", False)])
+def test_a_rewind_is_refused_before_a_binary_log_in_innodb_is_read(file: str, is_refused: bool) -> None:
+    old = master(**_MARIADB, server_id=1, gtid_binlog_state="0-1-6", read_only=True)
+    old = replace(old, self_coordinates=BinlogCoordinates(file, 4), is_last_check_valid=True)
+    new = replace(successor(), **_MARIADB, server_id=2, gtid_binlog_state="0-1-5,0-2-9")
+    plan = plan_rewind(
+        old.key, new.key, Servers((old, new), ReplicationPolicy()), RejoinRules(queries_account=True)
+    )
+    assert (isinstance(plan, Refusal) and "binlog_storage_engine is innodb" in plan.reason) is is_refused
