@@ -84,7 +84,6 @@ class RunningTopology:
         store_sync = StoreSync(store, inventory, self.event, in_raft=settings.RaftEnabled)
         self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
-        self.readiness = ReadinessTests(store, inventory, lambda: self.settings, spec.hostname)
         self._receivers = SilentReceivers()
         self._leader = LeaderClient()
         self.handover = LeaderHandover(periodic.spawn, self.event, self._send_to_leader)
@@ -97,6 +96,9 @@ class RunningTopology:
             partial(read_stored_blockers, store),
             self.event,
             self._finding_hooks.send,
+        )
+        self.readiness = ReadinessTests(
+            store, inventory, self._finding_log.outlooks, lambda: self.settings, spec.hostname
         )
         self.servers = KnownServers(
             inventory,

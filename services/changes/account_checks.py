@@ -56,20 +56,31 @@ class AccountChecks:
         self.untested: set[str] = set()
         self.is_inconclusive = False
         """Whether a passing error kept a login from being tested."""
+        self.accounts: dict[InstanceKey, tuple[ReplicationAccount | None, bool]] = {}
+        """The account of each checked replica, and whether it was read from its channel."""
 
     async def check_replica(self, source: InstanceKey, replica: Instance) -> Advice:
         """Return why ``source`` would refuse a replica that keeps its account. Raises MySQLError."""
-        session = await self._env.sessions.on(replica.key)
-        try:
-            stored = await read_account(session)
-            account = stored or await self._env.replication_account(session)
-        except StatementError:  # a move keeps the account, so it works without ReplicationCredentialsQuery
-            stored = account = None
+        if replica.key not in self.accounts:
+            self.accounts[replica.key] = await self._read_account(replica)
+        account, is_stored = self.accounts[replica.key]
         if account is None or account.user != replica.replication_user:
             self.untested.add(f"the replication account was not checked on {source}: it cannot be read")
             return NO_ADVICE
         failure = await self.check(source, account, replica, is_in_use=True)
-        return failure or (NO_ADVICE if stored else await self._outdated_channels(source, account, replica))
+        return failure or (
+            NO_ADVICE if is_stored else await self._outdated_channels(source, account, replica)
+        )
+
+    async def _read_account(self, replica: Instance) -> tuple[ReplicationAccount | None, bool]:
+        if replica.is_mariadb and not self._env.credentials_query:
+            return None, False
+        session = await self._env.sessions.on(replica.key)
+        try:
+            stored = await read_account(session)
+            return stored or await self._env.replication_account(session), stored is not None
+        except StatementError:  # a move keeps the account, so it works without ReplicationCredentialsQuery
+            return None, False
 
     async def check(
         self, source: InstanceKey, account: ReplicationAccount, model: Instance, *, is_in_use: bool
@@ -239,14 +250,15 @@ class AccountChecks:
 
 async def _inspect(connection: Connection, attempt: LoginAttempt, timeout: float) -> LoginAttempt:
     """Read the privilege and the limits of the account that has logged in."""
-    (grants,) = await connection.query(SHOW_GRANTS, timeout=timeout)
+    grants = (await connection.query_texts(SHOW_GRANTS, timeout=timeout))[0].rows
     attempt = replace(attempt, error="" if is_granted("REPLICATION SLAVE", grants) else _LACKS_PRIVILEGE)
     try:
-        (user,), limits = await connection.query(_LIMITS, timeout=timeout)
+        user, limits = (result.rows for result in await connection.query_texts(_LIMITS, timeout=timeout))
     except StatementError:
         return replace(attempt, can_lock=True)
     return replace(
         attempt,
-        can_lock="FAILED_LOGIN_ATTEMPTS" in str(user) or any(int(row["Value"]) < _NO_LIMIT for row in limits),
+        can_lock="FAILED_LOGIN_ATTEMPTS" in str(user)
+        or any(int(row["Value"] or 0) < _NO_LIMIT for row in limits),
         has_hourly_limit=any(f"MAX_{kind}_PER_HOUR" in str(user) for kind in ("CONNECTIONS", "QUERIES")),
     )

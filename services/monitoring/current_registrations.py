@@ -89,8 +89,8 @@ class CurrentRegistrations:
         keys |= self.backends | differing | half_rewound | retired | self.unrouted
         unverified = {resolve(key): tables or "unknown" for key, tables in self.unverified.items()}
         exposures = self._exposures_by_server(inventory)
-        tests, declined = self._tests_by_master(inventory), self._current_declines(inventory)
-        keys.update(unverified, exposures, tests, declined)
+        declined = self._current_declines(inventory)
+        keys.update(unverified, exposures, declined)
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -105,7 +105,6 @@ class CurrentRegistrations:
                 "has_skipped_transaction": key in differing,
                 "unverified_tables": unverified.get(key, ""),
                 "exposures": exposures.get(key, ()),
-                "login_test": tests.get(key),
                 "declined_repair": declined.get(key, ""),
                 "is_half_rewound": key in half_rewound,
                 "is_retired": key in retired,
@@ -118,13 +117,15 @@ class CurrentRegistrations:
             if _differs(instance, wanted) or has_begun != (key in downtimes):
                 began = _downtime_start(downtimes[key]) if key in downtimes else None
                 inventory.set_registered(key, **wanted, downtimed_at=began)
+        self._apply_login_tests(inventory)
 
-    def _tests_by_master(self, inventory: Inventory) -> dict[InstanceKey, LoginTest]:
-        tests = self.login_tests
-        clusters = inventory.topology(time.monotonic()).clusters if tests else ()
-        return {
-            tree.master_key: tests[tree.id] for tree in clusters if tree.id in tests and not tree.is_fragment
-        }
+    def _apply_login_tests(self, inventory: Inventory) -> None:
+        """Nearly every master has a result, so it is too costly to compare all their registrations."""
+        for tree in inventory.topology(time.monotonic()).clusters if self.login_tests else ():
+            master = inventory.instances.get(tree.master_key)
+            test = None if tree.is_fragment else self.login_tests.get(tree.id)
+            if master is not None and master.login_test != test:
+                inventory.set_registered(master.key, login_test=test)
 
     def _current_declines(self, inventory: Inventory) -> dict[InstanceKey, str]:
         known = inventory.instances

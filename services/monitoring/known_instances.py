@@ -104,7 +104,6 @@ def _is_registered(instance: Instance) -> bool:
         or instance.has_skipped_transaction
         or instance.unverified_tables
         or instance.exposures
-        or instance.login_test
         or instance.declined_repair
         or instance.is_half_rewound
         or instance.is_retired

@@ -50,7 +50,7 @@ from services.mysql.server_socket import (
     os_error_text,
 )
 from services.mysql.session_state import OWN_STATEMENTS, SessionDriver
-from services.mysql.text_protocol import PING, ErrorReply, MalformedError, Result, query_packet
+from services.mysql.text_protocol import PING, QUIT, ErrorReply, MalformedError, Result, query_packet
 
 __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
 
@@ -436,11 +436,12 @@ class Connection:
         return wrapped if isinstance(wrapped, socket.socket) else self._raw
 
     async def close(self) -> None:
-        """Close the connection, after a brief attempt to send COM_QUIT."""
-        if not self._closed:
-            with contextlib.suppress(LostError, StatementError, ConnectError):
-                await self._run_in_thread(self._driver.close, 0.2)
-            self.abort()
+        """Close the connection, with a COM_QUIT if that can be sent at once."""
+        if not (self._closed or self._busy):
+            with contextlib.suppress(OSError):
+                self._socket().setblocking(False)
+                self._socket().send(QUIT)
+        self.abort()
 
     async def __aenter__(self) -> Connection:
         return self

@@ -15,6 +15,7 @@ from services.model.value import Value
 __all__ = [
     "NULL",
     "PING",
+    "QUIT",
     "ErrorReply",
     "MalformedError",
     "ReplyReader",
@@ -27,6 +28,7 @@ __all__ = [
 TextRow = dict[str, str | None]
 
 PING = b"\x01\x00\x00\x00\x0e"
+QUIT = b"\x01\x00\x00\x00\x01"
 _QUERY = b"\x03"
 _OK, _LOCAL_FILE, _END, _ERROR = 0x00, 0xFB, 0xFE, 0xFF
 NULL = 0xFB

@@ -98,7 +98,7 @@ class FindingLog:
     ) -> None:
         self._inventory, self._settings, self._read_blockers = inventory, settings, read_blockers
         self._event, self._notify = event, notify
-        self._outlooks = OutlookCache(shows_positions=False)
+        self.outlooks = OutlookCache(shows_positions=False)
         self._logs: dict[str, _ClusterLog] = {}  # by cluster id, or by name if there is none
         self._position = -1  # in the inventory's log of analysed clusters
         self._holding, self._read_at = RecoveryBlockers(), 0.0
@@ -115,7 +115,7 @@ class FindingLog:
             return
         topology, running = self._inventory.last_topology, running_changes(self._holding)
         families, names = families_of(topology), None if changed is None or "" in due else set(changed)
-        self._outlooks.keep_only(topology)
+        self.outlooks.keep_only(topology)
         self._end_forgotten({_name_of(family) for family in families}, topology)
         began = time.monotonic()
         for family in families:
@@ -157,7 +157,7 @@ class FindingLog:
         master, outlook = topology.instances.get(cluster.master_key), None
         policy = self._inventory.policy.analysis
         if master is not None and _needs_outlook(master, cluster, entries.get(master.key), policy):
-            supposed = await self._outlooks.predict(cluster, topology, settings)
+            supposed = await self.outlooks.predict(cluster, topology, settings)
             # The node logs a missing leader and a failed store once, not for each cluster.
             outlook = build_outlook(supposed, settings, replace(self._holding, acting="any", store_error=""))
         is_automatic = may_act(cluster, settings, replace(self._holding, acting="any"))

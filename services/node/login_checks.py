@@ -67,7 +67,8 @@ class LoginChecks:
     async def _test(self, key: InstanceKey, login: Login) -> None:
         try:
             async with await Connection.open(key, login, timeout=_LOGIN_SECONDS) as connection:
-                await connection.query("DO 1", timeout=_LOGIN_SECONDS)  # MariaDB lets an expired password in
+                # MariaDB lets an expired password in.
+                await connection.query_texts("DO 1", timeout=_LOGIN_SECONDS)
         except MySQLError as error:
             if is_login_refused(error):
                 self._refusing.add(key)

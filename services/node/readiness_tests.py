@@ -29,6 +29,7 @@ _INTERVAL_SECONDS = 20.0
 _FLEET_INTERVAL_SECONDS = 100.0
 """The interval grows by a second for each cluster, up to this."""
 _FIRST_ROUND_SECONDS = 40.0
+_CATCH_UP_SECONDS = 2.0
 _SETTLE_SECONDS = 3.0
 """A cluster is left alone for this long after a change of its servers, such as a failover."""
 _CANDIDATES, _REPLICAS = 2, 3
@@ -51,24 +52,35 @@ class _NoLease:
 
 
 class ReadinessTests:
-    """Call `run_due` once a second. ``node`` is this node's host name."""
+    """Call `run_due` once a second. ``outlooks`` are the verdict's, and ``node`` is this node's host name."""
 
     def __init__(
-        self, store: Store, inventory: Inventory, settings: Callable[[], Settings], node: str
+        self,
+        store: Store,
+        inventory: Inventory,
+        outlooks: OutlookCache,
+        settings: Callable[[], Settings],
+        node: str,
     ) -> None:
         self._store, self._inventory, self._settings, self._node = store, inventory, settings, node
-        self._outlooks = OutlookCache(shows_positions=False)
+        self._outlooks = outlooks
+        self._alike: dict[str, object] = {}
+        """What the last test began with, if it found no failure and the same account on all replicas."""
         self._due: dict[str, tuple[Cluster, float]] = {}
         self._clusters: tuple[Cluster, ...] = ()
         self._configured: Settings | None = None
+        self._ran_at = 0.0
         self._lock = asyncio.Lock()
 
     async def run_due(self) -> None:
         self._schedule(now := time.monotonic())
         due = sorted((at, name) for name, (_, at) in self._due.items() if at <= now)
         interval = min(max(_INTERVAL_SECONDS, len(self._due)), _FLEET_INTERVAL_SECONDS)
-        clusters = [self._due[name][0] for _, name in due[: math.ceil(len(self._due) / _FIRST_ROUND_SECONDS)]]
-        self._due |= {cluster.id: (cluster, now + interval) for cluster in clusters}
+        elapsed, self._ran_at = min(now - self._ran_at, _CATCH_UP_SECONDS), now
+        count = math.ceil(len(self._due) * elapsed / _FIRST_ROUND_SECONDS)
+        clusters = [self._due[name][0] for _, name in due[:count]]
+        for cluster in clusters:
+            self._due[cluster.id] = cluster, now + _seconds_until_turn(cluster, now, interval)
         async with self._lock:
             await asyncio.gather(*map(self._test_if_possible, clusters))
 
@@ -78,10 +90,12 @@ class ReadinessTests:
             return
         known = self._due if settings is self._configured else {}
         self._due, self._clusters, self._configured = {}, topology.clusters, settings
-        self._outlooks.keep_only(topology)
+        alike, self._alike = self._alike, {}
         for cluster in topology.clusters:
             if cluster.id in known and known[cluster.id][0] == cluster:
                 self._due[cluster.id] = known[cluster.id]
+                if cluster.id in alike:
+                    self._alike[cluster.id] = alike[cluster.id]
             elif self._inventory.policy.analysis.tests_logins_of(cluster):
                 self._due[cluster.id] = cluster, now + _SETTLE_SECONDS
 
@@ -110,7 +124,8 @@ class ReadinessTests:
         if master is None or not master.is_last_check_valid or master.is_group_member:
             raise RefusedError(f"nothing was tested: {cluster.master_key} is unreachable, or in a group")
         replicas = _tested_replicas(master, topology)
-        rehearsal = (await self._outlooks.predict(cluster, topology, settings)).rehearsal
+        known = self._outlooks.last_prediction(cluster) if occasion is Occasion.ROUTINE else None
+        rehearsal = (known or await self._outlooks.predict(cluster, topology, settings)).rehearsal
         candidates = [
             entry.key for entry in (rehearsal.decided.ranking if rehearsal else ()) if entry.promotable
         ]
@@ -119,13 +134,20 @@ class ReadinessTests:
         env = dry_run_environment(settings_for(settings, cluster.name, cluster.alias), _NoLease())
         env.sessions.register_instances(replicas)
         checks = AccountChecks(env, self._store, cluster.id, self._node, occasion)
+        best, (first, *others) = sorted(candidates[:_CANDIDATES]), replicas[:_REPLICAS]
+        before = self._alike.pop(cluster.id, None) if occasion is Occasion.ROUTINE else None
         try:
-            pairs = [
-                (key, replica) for key in sorted(candidates[:_CANDIDATES]) for replica in replicas[:_REPLICAS]
-            ]
-            failure = merged([await checks.check_replica(*pair) for pair in pairs])
+            failures = [await checks.check_replica(key, first) for key in best]
+            users = [(replica.key, replica.replication_user) for replica in replicas]
+            seen = best, users, checks.accounts[first.key], frozenset(checks.untested)
+            # While the replicas have the same account, any change of it shows in the first one's result.
+            if seen == before and not any(failures) and master.login_test and not master.login_test.failure:
+                self._alike[cluster.id] = seen
+                return master.login_test
+            failures += [await checks.check_replica(key, replica) for key in best for replica in others]
         finally:
             await env.sessions.close()
+        failure = merged(failures)
         if checks.is_inconclusive and not failure and master.login_test and master.login_test.failure:
             return master.login_test
         if replicas[_REPLICAS:]:
@@ -135,7 +157,16 @@ class ReadinessTests:
         )
         if result != master.login_test:
             await LOGIN_TESTS.put(self._store, cluster.id, result)
+        if not failure and not checks.is_inconclusive and len(set(checks.accounts.values())) == 1:
+            self._alike[cluster.id] = seen
         return result
+
+
+def _seconds_until_turn(cluster: Cluster, now: float, interval: float) -> float:
+    """Give each cluster its own moment in the interval, so that a fleet's tests are spread evenly."""
+    if interval <= _FIRST_ROUND_SECONDS:
+        return interval
+    return interval - (now - hash(cluster.id) % int(interval)) % interval
 
 
 def _tested_replicas(master: Instance, topology: Topology) -> list[Instance]:

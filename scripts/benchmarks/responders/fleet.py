@@ -26,6 +26,8 @@ class Fleet:
         """Lay out clusters that alternate between the templates' flavours, spread over ``processes``."""
         self.account = next(iter(templates.values())).account
         """The account with which a node logs in."""
+        replication = next(iter(templates.values())).replication_account
+        self._account_query = f"SELECT '{replication.user}', '{replication.password}'"
         flavours = sorted({flavour for flavour, _ in templates})
         self.clusters = list(clusters(servers // per_cluster, per_cluster, free_port(), flavours))
         self._templates = templates
@@ -64,6 +66,7 @@ class Fleet:
         return {
             "MySQLTopologyUser": self.account.user,
             "MySQLTopologyPassword": self.account.password,
+            "ReplicationCredentialsQuery": self._account_query,
             "DiscoverySeeds": self.masters,
             "RecoverMasterClusterFilters": [r"^127\.0\.0\.1:"],  # responders cannot be changed
         }

@@ -73,8 +73,9 @@ class Responder:
         self._refused: Counter[str] = Counter()
         self._began = time.monotonic()
         self._set_time: float | None = None
-        account = next(iter(templates.values())).account
-        self._login = account.user, scramble(account.password)
+        template = next(iter(templates.values()))
+        accounts = template.account, template.replication_account
+        self._logins = [(account.user, scramble(account.password)) for account in accounts]
         self._servers: list[Server] = []
         for cluster in clusters:
             self._servers.append(Server(templates[cluster.flavour, "master"], cluster, cluster.master, 0))
@@ -259,7 +260,7 @@ class Responder:
 
     def _log_in(self, client: Client, payload: bytes) -> None:
         user, password = login_of(payload)
-        if (user, password) == self._login:
+        if (user, password) in self._logins:
             client.is_in = True
             self._send(client, framed([OK], 2))
         else:

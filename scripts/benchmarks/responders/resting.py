@@ -16,8 +16,8 @@ from scripts.benchmarks.responders.fleet import Fleet
 __all__ = ["resting_figures"]
 
 _KNOWN_SECONDS = 900.0
-_SETTLE_SECONDS = 20.0
-"""A node stores and analyses the new servers for some time after it has polled them."""
+_SETTLE_SECONDS = 45.0
+"""After its first polls, a node stores and analyses the new servers, and tests each cluster's login."""
 _NODE = "the node"
 _RECOVERABLE = {"RecoverMasterClusterFilters": ["*"]}
 """A node predicts only the failovers that it may perform. None starts, because no server fails here."""

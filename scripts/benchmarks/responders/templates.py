@@ -54,6 +54,7 @@ class Template:
     version: str
     address: tuple[str, int]
     account: Account
+    replication_account: Account
     own: Identity
     master: Identity
     replica: Identity
@@ -163,6 +164,7 @@ def _build_templates(topology: MySQLTopology) -> Templates:
             version=str(server.variable("version")),
             address=(server.host, server.port),
             account=topology.accounts.orchestray,
+            replication_account=topology.accounts.replication,
             own=own,
             master=master,
             replica=replica,

@@ -23,7 +23,7 @@ _MAX_AGE_SECONDS = 30.0
 _YIELD_SECONDS = 0.005
 MANY_SERVERS = 50
 """Above this number of servers, computing an outlook is slow enough to block the event loop."""
-_VOLATILE_FIELDS = MOVING_FIELDS | {*POLL_TIME_FIELDS, "channels"}
+_VOLATILE_FIELDS = MOVING_FIELDS | {*POLL_TIME_FIELDS, "channels", "login_test"}
 _has_same_state = comparison_without(_VOLATILE_FIELDS)
 _has_same_prospects = comparison_without(
     _VOLATILE_FIELDS - {"gtid_purged", "gtid_binlog_start"} | {"cluster_record", "is_up_to_date"}
@@ -63,6 +63,11 @@ class OutlookCache:
     async def predict(self, cluster: Cluster, topology: Topology, settings: Settings) -> FailurePrediction:
         entry = self._cache[cluster.name] = await self._get_or_compute(cluster, topology, settings)
         return entry.supposed
+
+    def last_prediction(self, cluster: Cluster) -> FailurePrediction | None:
+        """Return the latest prediction for these servers, however old their positions in it are."""
+        entry = self._cache.get(cluster.name)
+        return entry.supposed if entry is not None and entry.supposed.cluster == cluster else None
 
     def keep_only(self, topology: Topology) -> None:
         for name in [name for name in self._cache if topology.cluster_by_name(name) is None]:

@@ -89,6 +89,21 @@ def test_channels_with_the_earlier_password_are_reported_although_the_query_has_
     run_command(cluster, "test-replication-login", "-i", master.key)
 
 
+def test_a_replica_that_missed_a_rotation_is_reported_when_its_password_is_discarded(mysqld):
+    with self_healing_cluster(mysqld) as cluster:
+        user = cluster.topology.accounts.replication.user
+        cluster.master().execute(f"ALTER USER {user} IDENTIFIED BY 'changed' RETAIN CURRENT PASSWORD")
+        cluster.synchronise()
+        first = min(cluster.servers[1:], key=lambda server: server.key)  # a repeated test begins with it
+        first.execute(
+            "STOP REPLICA", "CHANGE REPLICATION SOURCE TO SOURCE_PASSWORD = 'changed'", "START REPLICA"
+        )
+        master = start(cluster)
+        run_command(cluster, "test-replication-login", "-i", master.key)
+        master.execute(f"ALTER USER {user} DISCARD OLD PASSWORD")
+        await_text(cluster, master, REFUSED)
+
+
 def test_takeovers_do_not_lock_the_account_and_a_lock_by_others_is_reported(cluster):
     account = cluster.topology.accounts.replication
     if cluster.is_mariadb:
