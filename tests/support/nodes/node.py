@@ -13,6 +13,7 @@ import re
 import secrets
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import urllib.error
@@ -101,12 +102,15 @@ class ProcessTracker:
 
 
 def http_get(
-    url: str, timeout_seconds: float = REPLY_SECONDS, headers: Mapping[str, str] | None = None
+    url: str,
+    timeout_seconds: float = REPLY_SECONDS,
+    headers: Mapping[str, str] | None = None,
+    tls: ssl.SSLContext | None = None,
 ) -> tuple[int, Any]:
     """Send a GET. Return the status and the body, as JSON or else as text. Raise OSError without a reply."""
     request = urllib.request.Request(url, headers=dict(headers or {}))
     try:
-        with urllib.request.urlopen(request, timeout=timeout_seconds) as reply:
+        with urllib.request.urlopen(request, timeout=timeout_seconds, context=tls) as reply:
             return reply.status, _parsed(reply.read())
     except urllib.error.HTTPError as error:
         with error:
@@ -182,6 +186,7 @@ class Node:
         self.database = folder / "orchestray.db"
         self.output = folder / f"serve-{self.port}.log"
         self.http_password = str((settings or {}).get("HTTPAuthPassword", ""))
+        self.tls: ssl.SSLContext | None = None
         self.tracker = ProcessTracker()
         self._options = options
         self.command_prefix, self._command = command_prefix, (*command_prefix, *program)
@@ -307,7 +312,7 @@ class Node:
         if self.settings.get("AuthenticationMethod") == "basic":
             pair = f"{self.settings['HTTPAuthUser']}:{self.http_password}"
             headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
-        return http_get(f"{self.url}/api/{path}", timeout_seconds, headers)
+        return http_get(f"{self.url}/api/{path}", timeout_seconds, headers, self.tls)
 
     def api(self, path: str, timeout_seconds: float = REPLY_SECONDS) -> Any:
         """Return the parsed body of ``/api/<path>``, or an envelope's ``Details``. Fail on an ERROR."""
