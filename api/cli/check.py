@@ -21,16 +21,15 @@ from services.model.cluster import Cluster
 from services.model.escaping import one_line
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.plurals import name_list
 from services.monitoring.inventory import Inventory
 from services.mysql.catalog import read_catalog
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
-from services.node.health_warnings import access_warnings
 from services.node.pool_survey import pool_problems
 from services.node.rewind_survey import rewind_notes
+from services.node.security_review import Weakness, review_security
 from services.node.setup_survey import SetupPlan, read_setup_plan
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 from services.node.survey import survey
@@ -63,6 +62,7 @@ def run(words: Sequence[str]) -> int:
     )
     parser.add_argument("--config", action="append", metavar="FILE", help="configuration file (JSON)")
     parser.add_argument("--json", action="store_true", help="print the report as JSON")
+    parser.add_argument("--strict", action="store_true", help="also exit with 1 for a weak security setting")
     parser.add_argument(
         "--manual-semi-sync",
         action="store_true",
@@ -76,11 +76,12 @@ def run(words: Sequence[str]) -> int:
         if args.json
         else "\n".join([*map(one_line, _as_text(report)), ""])
     )
-    return 1 if report["CountProblems"] else 0
+    return 1 if report["CountProblems"] or (args.strict and report["Security"]) else 0
 
 
 def _build_report(files: list[str] | None, servers: Sequence[str], *, is_manual: bool) -> dict[str, Any]:
     errors, warnings, clusters = list[str](), list[str](), list[dict[str, Any]]()
+    security = list[dict[str, str]]()
     try:
         loaded = load([Path(file) for file in files] if files else None)
         settings, warnings = loaded.settings, list(loaded.warnings)
@@ -96,30 +97,20 @@ def _build_report(files: list[str] | None, servers: Sequence[str], *, is_manual:
         # Some rules apply only to the clusters that are recovered.
         surveying = replace(settings, ObserveOnly=True, RecoverMasterClusterFilters=("*",))
         inventory = asyncio.run(survey(surveying, seeds))
-        warnings += access_warnings(inventory, settings, time.monotonic())
-        warnings += _unverified_names(inventory, settings)
+        weaknesses = review_security(loaded, inventory.instances.values())
+        warnings += (weakness.warning for weakness in weaknesses if weakness.warning)
+        security = [_weakness_to_wire(weakness, settings) for weakness in weaknesses]
         clusters = list(_cluster_reports(inventory, loaded, is_manual=is_manual))
         if not clusters:
             errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
     problems = len(errors) + sum(len(cluster["Problems"]) for cluster in clusters)
-    return {"CountProblems": problems, "Errors": errors, "Warnings": warnings, "Clusters": clusters}
-
-
-def _unverified_names(inventory: Inventory, settings: Settings) -> Iterator[str]:
-    polled = (server for server in inventory.instances.values() if server.seen_at)
-    plain = sorted(server.key for server in polled if not server.is_polled_over_tls)
-    if settings.MySQLTopologySSLVerifyHostname and plain:
-        yield (
-            f"MySQLTopologySSLVerifyHostname: has no effect on {name_list(plain)}, because the connection "
-            "does not use TLS; set MySQLTopologyUseMutualTLS to true"
-        )
-    for prefix in ("MySQLTopologySSL", *(() if settings.uses_sqlite else ("MySQLOrchestratorSSL",))):
-        is_settled = getattr(settings, f"{prefix}SkipVerify") or getattr(settings, f"{prefix}VerifyHostname")
-        if getattr(settings, f"{prefix}CAFile") and not is_settled:
-            yield (
-                f"{prefix}VerifyHostname: is false, so a certificate that the CA issued for another "
-                "host name is accepted; set it to true if the certificates name their hosts"
-            )
+    return {
+        "CountProblems": problems,
+        "Errors": errors,
+        "Warnings": warnings,
+        "Clusters": clusters,
+        "Security": security,
+    }
 
 
 def _cluster_reports(
@@ -198,6 +189,11 @@ def _promises_no_loss(outlook: Outlook) -> bool:
     return is_recovered and rehearsal is not None and not rehearsal.loss.unprotected
 
 
+def _weakness_to_wire(weakness: Weakness, settings: Settings) -> dict[str, str]:
+    message, warning = weakness.describe(settings), weakness.warning
+    return {"Key": weakness.key, "Message": message, "Fix": weakness.fix_line, "Warning": warning}
+
+
 def _step_to_wire(step: SetupStep) -> dict[str, Any]:
     return {
         "Action": step.action.value,
@@ -261,7 +257,9 @@ async def _rebuild_notes(cluster: Cluster, master: Instance | None, settings: Se
 
 def _as_text(report: dict[str, Any]) -> Iterator[str]:
     yield from (f"error: {text}" for text in report["Errors"])
-    yield from (f"warning: {text}" for text in report["Warnings"])
+    reviewed = {weakness["Warning"] for weakness in report["Security"]}
+    yield from (f"warning: {text}" for text in report["Warnings"] if text not in reviewed)
+    yield from _security_lines(report)
     for cluster in report["Clusters"]:
         name, alias = cluster["ClusterName"], cluster["ClusterAlias"]
         title = name if alias == name else f"{alias} ({name})"
@@ -285,6 +283,17 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
         yield "Commands with -c need a running node."
     if report["Clusters"]:
         yield "Registered downtimes and promotion rules are not included: a running node's outlook has them."
+
+
+def _security_lines(report: dict[str, Any]) -> Iterator[str]:
+    if found := report["Security"]:
+        yield f"security: {pluralize(len(found), 'weak setting')}; only --strict fails for that"
+        for weakness in found:
+            yield f"  {weakness['Message']}"
+            yield f"    set: {weakness['Fix']}"
+        yield ""
+    elif report["Clusters"]:
+        yield from ("security: no weak settings", "")
 
 
 def _plan_lines(cluster: dict[str, Any]) -> Iterator[str]:

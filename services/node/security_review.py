@@ -6,7 +6,7 @@ import json
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
-from services.config import LoadedConfiguration, Settings
+from services.config import LoadedConfiguration, Secret, Settings
 from services.config.settings import values_in_use
 from services.model.addresses import is_loopback
 from services.model.instance import Instance
@@ -31,6 +31,11 @@ class Weakness:
     """The keys to set. Paths and networks are examples."""
     warning: str = ""
     """The text for ``/api/health``, if the setting acts differently than users of orchestrator expect."""
+
+    def describe(self, settings: Settings) -> str:
+        value = getattr(settings, self.key)
+        is_unset = isinstance(value, Secret) or value in ("", ())  # a weak secret is empty or derived
+        return f"{self.key}: is {'not set' if is_unset else json.dumps(value)}, so {self.allows}"
 
     @property
     def fix_line(self) -> str:
@@ -59,7 +64,7 @@ def access_weaknesses(settings: Settings, servers: Collection[Instance]) -> Iter
             "AuthenticationMethod: is not set, so other hosts cannot register servers or request changes, as "
             'Kubernetes operators do; set it to "basic", or set ListenAddress to a loopback address'
         )
-        allows = "every user of this host may change the servers"
+        allows = "every user of this host may change the servers, and no other host can"
         yield Weakness("AuthenticationMethod", allows, _BASIC, "" if _is_local(settings) else warning)
     if settings.AuthenticationMethod == "proxy" and _is_unlimited(settings.AuthProxies):
         allows = f"any client can claim any user in {settings.AuthUserHeader}"
@@ -75,7 +80,7 @@ def _unverified_tls(
 ) -> Iterator[Weakness]:
     """Yield what is wrong with the certificate checks of the keys that begin with ``prefix``."""
     ca, skips, names = (f"{prefix}SSL{name}" for name in ("CAFile", "SkipVerify", "VerifyHostname"))
-    allows = "certificates are not verified, so a host that poses as the server can obtain the password"
+    allows = "certificates are not verified, and a host that poses as the server can obtain the password"
     fix = {ca: getattr(settings, ca) or f"{_FOLDER}/mysql-ca.pem", names: True}
     if getattr(settings, skips):
         yield Weakness(skips, allows, {skips: False, **fix})
@@ -99,7 +104,7 @@ def _open_api(settings: Settings) -> Iterator[Weakness]:
             yield Weakness("AuthenticationMethod", f"{anyone} {reads}", _BASIC)
         elif method == "token" or (method == "proxy" and not _is_local(settings)):
             certificates = {"UseMutualTLS": True, "SSLCAFile": settings.SSLCAFile or f"{_FOLDER}/ca.pem"}
-            yield Weakness("UseMutualTLS", f"with {method} authentication, {anyone} {reads}", certificates)
+            yield Weakness("UseMutualTLS", f"{anyone} {reads}, without a login", certificates)
         if settings.PrometheusEnabled and settings.PrometheusWithoutPassword:
             allows = f"{anyone} may read the names of clusters and servers in /metrics"
             yield Weakness("PrometheusWithoutPassword", allows, {"PrometheusWithoutPassword": False})
@@ -128,13 +133,16 @@ def _open_raft(settings: Settings, *, is_derived: bool) -> Iterator[Weakness]:
 def _exposed_password(settings: Settings, servers: Collection[Instance]) -> Iterator[Weakness]:
     if not settings.MySQLTopologyUseMutualTLS:
         plain = sorted(server.key for server in servers if server.seen_at and not server.is_polled_over_tls)
-        warning = (
-            f"MySQLTopologySSLVerifyHostname: has no effect on {name_list(plain)}, because the connection "
-            "does not use TLS; set MySQLTopologyUseMutualTLS to true"
-            if plain and settings.MySQLTopologySSLVerifyHostname
-            else ""
+        allows, warning = (
+            "anyone on the network path can read the replication password, or pose as a server",
+            "",
         )
-        allows = "anyone on the network path can read the replication password, or pose as a server"
+        if plain and settings.MySQLTopologySSLVerifyHostname:
+            allows += f"; MySQLTopologySSLVerifyHostname has no effect on {name_list(plain)}"
+            warning = (
+                f"MySQLTopologySSLVerifyHostname: has no effect on {name_list(plain)}, because the "
+                "connection does not use TLS; set MySQLTopologyUseMutualTLS to true"
+            )
         yield Weakness("MySQLTopologyUseMutualTLS", allows, {"MySQLTopologyUseMutualTLS": True}, warning)
     yield from _unverified_name(settings, "MySQLTopology")
     if not settings.uses_sqlite and settings.MySQLOrchestratorHost:

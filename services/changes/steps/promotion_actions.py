@@ -28,6 +28,7 @@ from services.changes.steps.relay_logs import (
     retrieved_by,
 )
 from services.changes.steps.replication_account import ChannelTemplate
+from services.model.addresses import OUTSIDE_NETWORKS
 from services.model.holdings import has_unapplied_events
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -128,6 +129,8 @@ async def recheck_old_master(step: Step, env: Environment) -> None:
             if not error.outcome.has_replied:
                 remark(f"unreachable: {error.text}")
                 return
+            if error.errno == OUTSIDE_NETWORKS:
+                raise MasterReachableError(step, f"it may be up: {error.text}; add its address") from None
             fix = "remove that cause so that it can be fenced, or shut it down"
             raise MasterReachableError(step, f"it is reachable: {error.text}; {fix}") from None
         except LostError:

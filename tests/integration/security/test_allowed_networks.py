@@ -32,8 +32,13 @@ def test_neither_a_replica_nor_a_caller_leads_the_node_to_another_address(server
 
 
 def test_a_master_outside_the_networks_is_not_replaced(server_binary):
-    with self_healing_cluster(server_binary) as cluster:
+    with self_healing_cluster(server_binary, options={"sync-binlog": "1"}) as cluster:
         master = cluster.start_node(InstancePollSeconds=1).wait_settled()
+        master.execute("SET GLOBAL read_only = OFF")  # the last step of the setup's plan
+        check = "check", "--config", str(cluster.node.config)
+        lax, strict = orchestray(*check), orchestray(*check, "--strict")
+        assert f"{KEY}: is not set" in lax.stdout
+        assert (lax.returncode, strict.returncode) == (0, 1), lax.stdout
         cluster.reload(**{KEY: ["127.0.1.0/24"]})
         cluster.until(lambda: f"{master.key} is not contacted" in shown(cluster, master))
         cluster.until(

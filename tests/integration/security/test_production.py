@@ -103,9 +103,8 @@ def test_a_failover_a_rewind_and_a_rolling_restart(server_binary, monkeypatch):
 
 def test_a_revocation_holds_on_every_raft_node_and_after_a_restart(mariadbd):
     def header_of(owner):
-        return {
-            "Cookie": f"access-token={cookie_for(Secret(SECRET), new_token(Secret(SECRET), owner, time.time()))}"
-        }
+        public = new_token(Secret(SECRET), owner, time.time())
+        return {"Cookie": f"access-token={cookie_for(Secret(SECRET), public)}"}
 
     def may_change(node, header):
         return http_get(f"{node.url}/api/reload-configuration", headers=header)[0] == 200

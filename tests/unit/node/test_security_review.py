@@ -62,6 +62,17 @@ def test_each_weak_setting_is_named_and_its_line_fixes_it(change, keys):
     assert review(weak) == []
 
 
+def test_check_prints_each_weakness_once_and_keeps_its_warning_in_the_json(tmp_path, capsys):
+    keys = {"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "db"), "AuthenticationMethod": "proxy"}
+    (file := tmp_path / "conf.json").write_text(json.dumps(keys))
+    main(["check", "--config", str(file)])
+    assert capsys.readouterr().out.count("any client can claim any user") == 1
+    main(["check", "--config", str(file), "--json"])
+    report = json.loads(capsys.readouterr().out)
+    assert any(warning.startswith("AuthProxies: is empty") for warning in report["Warnings"])
+    assert "AuthProxies" in [weakness["Key"] for weakness in report["Security"]]
+
+
 def test_the_template_is_that_configuration(capfd):
     assert main(["template", "config"]) == 0
     assert json.loads(capfd.readouterr().out) | {"EnvironmentFile": ""} == PRODUCTION
