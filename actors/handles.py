@@ -27,7 +27,7 @@ from ray.exceptions import (
 )
 
 from actors.actor_names import LEASE_GROUP, NAMESPACE, pinned_to
-from services.host.timeouts import wait_for
+from services.host.timeouts import MINIMUM_CALL_SECONDS, wait_for
 from services.model.request_errors import NodeError, RequestUnconfirmedError, UnavailableError
 
 __all__ = [
@@ -80,7 +80,7 @@ class ActorClient(Generic[Actor]):
     async def call(
         self, method: Method[Actor, P, R], seconds: float, /, *arguments: P.args, **named: P.kwargs
     ) -> R:
-        handle = await self._get_handle()
+        handle, seconds = await self._get_handle(), max(seconds, MINIMUM_CALL_SECONDS.get())
         try:
             # The handle mirrors the actor's methods, but Ray requires calling them through ``remote``.
             reference = cast(Any, method(handle)).remote(*arguments, **named)

@@ -11,7 +11,7 @@ from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter
 from api.routes.routing import read_router, route
 from api.wire.restart_plans import RollingRestart, restart_plan_to_wire
-from services.changes.cluster_view import patiently
+from services.changes.patience import patiently
 from services.config import settings_for
 from services.host.times import utc_now, validate_timestamp
 from services.node import routine_work

@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
-from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from services.analysis import ReplicationAnalysis
+from services.changes.patience import patiently
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
-from services.model.request_errors import RequestUnconfirmedError
 from services.model.topology.tree import Cluster
 from services.store.durability_records import Records
 
-__all__ = ["ClusterView", "FreshViews", "patient_view", "patiently"]
-
-T = TypeVar("T")
-_BUSY_SECONDS = 30.0
-_RETRY_SECONDS = 0.2
+__all__ = ["ClusterView", "FreshViews", "patient_view"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,15 +66,3 @@ async def patient_view(
 ) -> ClusterView:
     """Poll for a command, which can wait for a busy node longer than a failover can. Raises NodeError."""
     return await patiently(partial(views.fresh_view_of, key, others))
-
-
-async def patiently(call: Callable[[], Awaitable[T]]) -> T:
-    """Repeat an idempotent call to a busy actor until it is confirmed, for a limited time."""
-    deadline = time.monotonic() + _BUSY_SECONDS
-    while True:
-        try:
-            return await call()
-        except RequestUnconfirmedError:
-            if time.monotonic() > deadline:
-                raise
-        await asyncio.sleep(_RETRY_SECONDS)

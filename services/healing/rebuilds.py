@@ -14,6 +14,7 @@ from services.changes.cluster_states import State
 from services.changes.cluster_view import patient_view
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError
+from services.changes.patience import before_any_change
 from services.changes.results import ChangeResult
 from services.changes.runner import ActiveChange, ChangeRunner
 from services.changes.step_errors import StepFailedError
@@ -120,6 +121,7 @@ class Rebuilds:
             runner.observer.event("downtime", why, key, view.cluster.name)
             runner.observer.changed((key,))
 
+    @before_any_change()
     async def request(
         self,
         request: OperationRequest,

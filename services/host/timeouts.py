@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 from typing import TypeVar
 
-__all__ = ["wait_for"]
+__all__ = ["MINIMUM_CALL_SECONDS", "wait_for"]
 
 T = TypeVar("T")
+
+MINIMUM_CALL_SECONDS = ContextVar("MINIMUM_CALL_SECONDS", default=0.0)
+"""Raises the timeouts of the current task's calls to actors."""
 
 
 async def wait_for(

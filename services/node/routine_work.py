@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 
 from services.analysis.families import Family, families_of
-from services.changes.cluster_view import patiently
+from services.changes.patience import before_any_change, patiently
 from services.config import settings_for
 from services.host.times import add_seconds, utc_now
 from services.model.durability_policy import is_excluded_from_automation
@@ -21,8 +21,6 @@ from services.model.plurals import pluralize
 from services.model.records.recoveries import NOT_MASTER_RECOVERY
 from services.model.request_errors import (
     NodeError,
-    RequestUnconfirmedError,
-    UnavailableError,
     UnknownInstanceError,
 )
 from services.model.topology.tree import Cluster, Topology
@@ -105,13 +103,11 @@ async def _drain(node: Node, request: OperationRequest, *, is_downtime_due: bool
     downtime = BeginDowntime(
         key=key, owner=by or "orchestray", reason="retiring", seconds=_RETIRING_SECONDS, by=by
     )
-    try:
+    async with before_any_change():
         if is_downtime_due:
             await patiently(partial(node.register, downtime))
         await await_readers(node, key)
         return await patiently(partial(node.count_clients, key, with_idle=True))
-    except RequestUnconfirmedError as error:
-        raise UnavailableError(f"nothing was done, because {error}: try again") from None
 
 
 async def restart_plan(

@@ -5,7 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
-from services.changes.cluster_view import patient_view, patiently
+from services.changes.cluster_view import patient_view
+from services.changes.patience import patiently
 from services.changes.runner import ChangeRunner
 from services.changes.step_errors import RecoveryInterruptedError
 from services.model.keys import InstanceKey

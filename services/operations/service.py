@@ -13,6 +13,7 @@ from services.changes.change import ChangeRun, Conclusion
 from services.changes.cluster_view import ClusterView, patient_view
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
+from services.changes.patience import before_any_change
 from services.changes.runner import ActiveChange
 from services.changes.saved_transactions import SaveError, TransactionSaver, report_saved
 from services.changes.step_errors import RecoveryInterruptedError
@@ -20,7 +21,7 @@ from services.host.timeouts import wait_for
 from services.model.gtid import GtidSet
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry
-from services.model.request_errors import RequestUnconfirmedError, UnavailableError
+from services.model.request_errors import RequestUnconfirmedError
 from services.mysql.session import LeaderLease
 from services.operations.forced_failover import is_failover, rehearse_forced_failover, replace_dead_master
 from services.operations.old_connections import OldConnections, handle_old_connections
@@ -78,10 +79,8 @@ class OperationService:
         named = {request.other} - {NO_KEY}
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:
-            try:
+            async with before_any_change():  # only a poll before the first step fails the operation
                 return await patient_view(self._runner.observer, request.key, (*named, *others))
-            except RequestUnconfirmedError as error:  # only a poll before the first step fails the operation
-                raise UnavailableError(f"nothing was done, because {error}: try again") from None
 
         return await self.run(request, lease, view_of, dry_run=dry_run)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
@@ -23,29 +24,30 @@ def busy_machine(per_core: int = 2) -> Iterator[None]:
 def busy_core(count: int, pids: Iterable[int]) -> Iterator[None]:
     """Confine running processes and ``count`` busy loops to one CPU.
 
-    Each loop has a session of its own, because Linux may otherwise give them one share of the CPU together.
+    Linux may divide a CPU equally between sessions, and all of a node's actors are in one. With four loops to
+    a session, the actors together then get what one thread gets when the loops are spread over four CPUs.
     """
     core = {max(os.sched_getaffinity(0))}
-    with _loops(count, start_new_session=True) as loops:
-        for pid in (*pids, *loops):
-            with suppress(OSError):  # it has exited
-                for thread in Path(f"/proc/{pid}/task").iterdir():
-                    os.sched_setaffinity(int(thread.name), core)
+    for pid in pids:
+        with suppress(OSError):  # it has exited
+            for thread in Path(f"/proc/{pid}/task").iterdir():
+                os.sched_setaffinity(int(thread.name), core)
+    fork_twice = f"import os; os.sched_setaffinity(0, {core}); os.fork(); os.fork()\n"
+    with _loops(count // 4, fork_twice, start_new_session=True):
         yield
 
 
 @contextmanager
-def _loops(count: int, *, start_new_session: bool = False) -> Iterator[list[int]]:
-    ends_with_us = f"import os\nwhile os.getppid() == {os.getpid()}:\n    for _ in range(10**6): pass"
-    loops = [
-        subprocess.Popen(
-            [sys.executable, "-I", "-S", "-c", ends_with_us], start_new_session=start_new_session
-        )
-        for _ in range(count)
-    ]
+def _loops(count: int, first: str = "", *, start_new_session: bool = False) -> Iterator[None]:
+    is_alive = f"os.path.exists('/proc/{os.getpid()}')"
+    ends_with_us = f"{first}import os\nwhile {is_alive}:\n    for _ in range(10**6): pass"
+    command = [sys.executable, "-I", "-S", "-c", ends_with_us]
+    loops = [subprocess.Popen(command, start_new_session=start_new_session) for _ in range(count)]
     try:
-        yield [loop.pid for loop in loops]
+        yield
     finally:
         for loop in loops:
+            if start_new_session:
+                os.killpg(loop.pid, signal.SIGKILL)
             loop.kill()
             loop.wait()
