@@ -27,6 +27,7 @@ from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
+from services.node.memory_survey import memory_notes
 from services.node.pool_survey import pool_problems
 from services.node.rewind_survey import rewind_notes
 from services.node.security_review import Weakness, review_security
@@ -165,6 +166,7 @@ def _cluster_reports(
                 *plan.notes,
                 *([exempt.warning[0].upper() + exempt.warning[1:]] if exempt.missing_grant else []),
                 *_missing_key_notes(cluster, master, settings),
+                *asyncio.run(memory_notes(master, settings)),
                 *asyncio.run(_rebuild_notes(cluster, master, settings)),
                 *asyncio.run(
                     rewind_notes(

@@ -11,6 +11,7 @@ from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import MasterReachableError, StepFailedError, StillReadOnlyError
 from services.changes.steps.actions import implements
 from services.changes.steps.appliers import stop_both_threads
+from services.changes.steps.backup_locks import LOCKED_FOR_BACKUP, describe_backup_lock, disconnect_channel
 from services.changes.steps.blocked_replicas import check_no_waiting_stop
 from services.changes.steps.by_position import check_binlog_end
 from services.changes.steps.channel_settings import ChannelState, read_channel
@@ -29,6 +30,7 @@ from services.changes.steps.relay_logs import (
 )
 from services.changes.steps.replication_account import ChannelTemplate
 from services.model.addresses import OUTSIDE_NETWORKS
+from services.model.advice import Command
 from services.model.holdings import has_unapplied_events
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -304,7 +306,17 @@ async def forget_source(step: Step, env: Environment) -> None:
     if step.instance not in env.state.channels:  # in a two-server cluster, a rejoin has no other template
         template = ChannelTemplate(session.dialect.channel or "", parse_channel_options(known.settings))
         await env.remember_channel(step, step.instance, template)
-    await stop_both_threads(step, env, session)
+    try:
+        await stop_both_threads(step, env, session)
+    except StatementError as error:
+        if error.errno != LOCKED_FOR_BACKUP:
+            raise
+        why = f"its channel cannot be removed while {await describe_backup_lock(session)}"
+        if step.required:
+            raise StepFailedError(step, f"{why}: wait for the backup to end") from None
+        await disconnect_channel(step, session, known)  # a new master would otherwise be part of a ring
+        fix = f"once the backup has ended, run {Command('reset-replica', step.instance)}"
+        raise StepFailedError(step, f"{why}, and was only disconnected: {fix}") from None
     await session.act(session.dialect.reset_replica_all, step=str(step.number), timeout=env.timing.statement)
 
 
