@@ -73,6 +73,7 @@ class RollingRestart(TypedDict):
     """The correction of the master's option file, if that is known to start it writable."""
     MemoryEffect: str
     """What a restart does to the MEMORY tables, if there are any. Only ``start`` lists them."""
+    SeesAllTables: bool
     Servers: list[RestartTurn]
     """The servers in the order of their restarts."""
 
@@ -101,6 +102,7 @@ def restart_plan_to_wire(
         "Notes": list(plan.notes),
         "WritableStart": plan.writable_start,
         "MemoryEffect": plan.memory_effect,
+        "SeesAllTables": plan.sees_all_tables,
         "Servers": [_turn_to_wire(turn, topology, readers, hosts) for turn in plan.turns],
     }
 

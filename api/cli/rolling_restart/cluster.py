@@ -88,6 +88,7 @@ class State:
         self.notes: list[str] = reply["Notes"]
         self.writable_start: str = reply["WritableStart"]
         self.memory_effect: str = reply.get("MemoryEffect", "")
+        self.sees_all_tables: bool = reply.get("SeesAllTables", True)
 
     def server(self, name: str) -> Server:
         if name not in self.servers:

@@ -21,6 +21,8 @@ def why_not_begin(state: State, *, switches_back: bool, empties_tables: bool) ->
         return f"{state.former_master} has the promotion rule must_not: change it, or omit --switch-back"
     if state.memory_effect and not empties_tables:
         return f"{state.memory_effect}: convert to InnoDB, or accept the emptying with {EMPTY_MEMORY_TABLES}"
+    if empties_tables and not state.sees_all_tables:
+        return f"{EMPTY_MEMORY_TABLES} must see all tables: GRANT SHOW VIEW ON *.* to orchestray's account"
     return ""
 
 

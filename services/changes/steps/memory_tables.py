@@ -64,7 +64,10 @@ async def _remove_from_state(
     try:
         await session.act(dialect.stop_applier, step=number, timeout=env.timing.stop)
         if step.number not in env.state.decided:  # the server has no state between the next two statements
-            await env.decide(step, f"{errant} {await _binlog_state(session) - errant}")
+            state = await _binlog_state(session)
+            if await _own_transactions(session) - errant != MariadbGtidSet.parse(step.gtid_set):
+                raise StepFailedError(step, f"it has logged further transactions meanwhile: {state}")
+            await env.decide(step, f"{errant} {state - errant}")
         proved, kept = map(MariadbGtidSet.parse, env.state.decided[step.number].split(" "))
         state = await _binlog_state(session)
         if state and state != kept | proved:

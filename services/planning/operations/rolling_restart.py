@@ -51,6 +51,7 @@ class RestartPlan:
     """The correction of the master's option file, if that is known to start it writable."""
     memory_effect: str = ""
     """What a restart does to the MEMORY tables, if there are any."""
+    sees_all_tables: bool = True
 
 
 def plan_rolling_restart(
@@ -99,8 +100,15 @@ def plan_rolling_restart(
         memory, master, [one for one in servers if one.key not in done]
     )
     notes += restart_notes(memory, is_mariadb=master.is_mariadb)
-    effect = restart_effect(memory, is_mariadb=master.is_mariadb)
-    return RestartPlan(tuple(turns), refusal, notes, policy.durability.is_managed, writable_start, effect)
+    return RestartPlan(
+        tuple(turns),
+        refusal,
+        notes,
+        policy.durability.is_managed,
+        writable_start,
+        memory_effect=restart_effect(memory, is_mariadb=master.is_mariadb),
+        sees_all_tables=memory.is_complete,
+    )
 
 
 def _why_events_would_write(setup: ServerSetup, policy: PromotionPolicy) -> str:

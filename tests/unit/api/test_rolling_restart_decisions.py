@@ -15,7 +15,7 @@ ERRANT = replace(REPLICA, has_errant_transactions=True)
 
 def state(server=REPLICA, **facts):
     usual = {"refusal": "", "memory_effect": "", "former_master": "m:1", "is_former_master_banned": False}
-    return SimpleNamespace(servers={server.name: server}, **usual | facts)
+    return SimpleNamespace(servers={server.name: server}, **usual | {"sees_all_tables": True} | facts)
 
 
 def command(server, *, is_managed=True, reconciles=False, has_reconciled=False):
@@ -32,6 +32,12 @@ def test_memory_tables_need_the_flag_which_overrides_nothing_else():
     assert not why_not_begin(state(**tables), switches_back=False, empties_tables=True)
     stopped = state(replace(REPLICA, obstacle="a:1 is down"), **tables)
     assert why_not_begin(stopped, switches_back=False, empties_tables=True) == "a:1 is down"
+
+
+@pytest.mark.parametrize("empties_tables", [True, False])
+def test_only_the_flag_needs_to_see_all_tables(empties_tables):
+    why = why_not_begin(state(sees_all_tables=False), switches_back=False, empties_tables=empties_tables)
+    assert ("SHOW VIEW" in why) is empties_tables
 
 
 @pytest.mark.parametrize("switches_back", [True, False])
