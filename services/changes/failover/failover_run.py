@@ -10,11 +10,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
 from services.changes.failover.interrupted_promotion import promoted_candidate
+from services.changes.failover.lost_replicas import SecondLook, detach_lost, move_late_replicas
 from services.changes.failover.replica_reads import (
     describe_blocked_replicas,
     externally_moved_replicas,
@@ -23,7 +25,7 @@ from services.changes.failover.replica_reads import (
     why_commits_hang,
     with_progress,
 )
-from services.changes.journal.explanation import DECISION_KIND, pack_decision
+from services.changes.journal.explanation import DECISION_KIND, pack_decision, read_last_decision
 from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.journal.recovery_record import Decision
 from services.changes.results import ChangeResult
@@ -53,6 +55,7 @@ from services.planning.failover.failover_plan import (
 )
 from services.planning.failover.followers import add_downstream_replicas
 from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.failover.late_followers import Promotion
 from services.planning.failover.replanning import (
     can_skip_slow_replica,
     plan_fetch,
@@ -68,6 +71,8 @@ _FORCED_WAIT_SECONDS = 2.0
 """How long a forced failover waits for a slow replica if another one is ready."""
 _CLEAN_UP_SECONDS = 1.0
 """A promotion is announced when the other replicas have been re-pointed, or after this time."""
+_SECOND_LOOK_SECONDS = 0.2
+"""The announcement waits only this long for the replicas that were unreachable."""
 _STAYS_READ_ONLY = (
     "ApplyMySQLPromotionAfterMasterFailover is false; it stays read-only and keeps its replication channel, "
     "stopped, until a hook or an operator makes it writable"
@@ -293,6 +298,11 @@ class DeadMasterRecovery(Supervisor):
             rest = [step for step in rest if step.instance != key]
         lost = dict(plans[-1].left_out)
         outcome = await self._complete(master, turning, rest, lost)
+        promotion = Promotion(self._frozen, self._policy, steps)
+        with suppress(ValueError, KeyError, TypeError):  # without the decision, no replica is judged again
+            if (decision := read_last_decision(entries)) is not None:
+                promotion = Promotion(decision.frozen, decision.policy, decision.steps)
+        outcome, _ = await self._settle_lost(promotion, outcome)
         if not outcome.opened:
             outcome = replace(outcome, consequences=(f"{master} was not made writable",))
         return _with_warning(outcome, await why_commits_hang(self._env, master, steps))
@@ -339,24 +349,30 @@ class DeadMasterRecovery(Supervisor):
         rest = [step for step in plan.steps if step.stage > opening]
         self._env.state.closed[plan.successor] = plan.closed
         outcome = await self._complete(plan.successor, turning, rest, dict(plan.left_out))
+        able = await self._add_substitutes(plan, outcome)
+        outcome, joined = await self._settle_lost(Promotion(self._frozen, self._policy, plan.steps), outcome)
         errors = (
             f"{key} was not fenced: {why}" if key == self._failed else f"{key}: {why}"
             for key, why in failures.items()
         )
         return replace(
-            _with_warning(outcome, await self._ensure_semi_sync_replicas(plan, outcome)),
+            _with_warning(outcome, await self._why_commits_hang(plan, outcome, able | joined)),
             errors=(*errors, *outcome.errors),
             abandoned=plan.abandoned,
             consequences=(*plan.consequences, *outcome.consequences),
         )
 
-    async def _ensure_semi_sync_replicas(self, plan: FailoverPlan, outcome: ChangeResult) -> str:
-        """Replace semi-sync replicas that could not be re-pointed. Return why commits still hang, or ""."""
+    async def _add_substitutes(self, plan: FailoverPlan, outcome: ChangeResult) -> set[InstanceKey]:
+        """Replace semi-sync replicas that could not be re-pointed. Return the replicas that acknowledge."""
         failed = {key for key, why in outcome.failures.items() if plan.left_out.get(key) != why}
         steps = plan_substitutes(plan, failed)
         failed |= (await self._executor.run(steps)).keys() - {plan.successor}
         await self._executor.flush()
-        able = {*plan.acknowledging, *(step.instance for step in steps)} - failed - {plan.successor}
+        return {*plan.acknowledging, *(step.instance for step in steps)} - failed - {plan.successor}
+
+    async def _why_commits_hang(
+        self, plan: FailoverPlan, outcome: ChangeResult, able: set[InstanceKey]
+    ) -> str:
         warning = await why_commits_hang(self._env, plan.successor, plan.steps, at_most=len(able))
         old = self._frozen.failed
         is_follower = old.master_key == plan.successor and old.semi_sync_replica_enabled
@@ -393,15 +409,6 @@ class DeadMasterRecovery(Supervisor):
             else:
                 lost[key] = reason
         lost = add_downstream_replicas(lost, self._frozen.below)
-        for key, reason in sorted(lost.items()):
-            await self._env.journal.note(f"{key} is lost: {reason}")
-        # A replica that was unreachable a moment ago would only cost another connect timeout.
-        silent = {
-            replica.key for replica in self._frozen.unreachable if replica.last_check_outcome.is_timeout
-        }
-        attached = sorted(lost.keys() - silent - {replica.key for replica in self._frozen.below})
-        if self._env.detach_lost and attached:
-            await self._detach(attached, max(step.number for step in (turning, *rest)) + 1)
         participants = {step.instance for step in rest if step.instance not in lost} - {self._failed}
         return ChangeResult(
             successor=successor,
@@ -414,25 +421,39 @@ class DeadMasterRecovery(Supervisor):
             consequences=tuple(errors) if verified else (),  # an unverified promotion already names them
         )
 
-    async def _detach(self, lost: Sequence[InstanceKey], first: int) -> None:
-        """Detach lost replicas, so that they cannot reconnect to the failed master. Report any failures."""
-        steps = [
-            Step(
-                number=number,
-                stage=1,
-                kind=StepKind.DETACH,
-                instance=key,
-                source=self._failed,
-                required=False,
-                what=f"detach it from {self._failed}",
+    async def _settle_lost(
+        self, promotion: Promotion, outcome: ChangeResult
+    ) -> tuple[ChangeResult, set[InstanceKey]]:
+        """Judge the unreachable replicas again, and detach the lost. Also return any that now acknowledge."""
+        frozen, lost = promotion.frozen, dict(outcome.failures)
+        # A replica whose polls time out too would only cost another connect timeout.
+        silent = {replica.key for replica in frozen.unreachable if replica.last_check_outcome.is_timeout}
+        late = [replica for replica in frozen.unreachable if replica.key in lost.keys() - silent]
+        # The substitutes' steps continue the plan's numbers.
+        first, look = max(step.number for step in promotion.steps) + 1000, SecondLook()
+        if late and outcome.verified:
+            looking = asyncio.ensure_future(
+                move_late_replicas(self._env, self._executor, promotion, late, first)
             )
-            for number, key in enumerate(lost, start=first)
-        ]
-        failures = await self._executor.run(steps)
-        await self._executor.flush()
-        for key in lost:
-            done = f"could not be detached: {failures[key]}" if key in failures else "is detached"
-            await self._env.journal.note(f"{key} is lost and {done}")
+            try:
+                await asyncio.wait({looking}, timeout=_SECOND_LOOK_SECONDS)
+                if not looking.done() and self._announce is not None:
+                    await self._announce(outcome)
+                look = await looking
+            finally:
+                looking.cancel()
+        moved = {key: "" for key, why in look.verdicts.items() if not why}
+        for key in sorted(moved):
+            await self._env.journal.note(f"{key} is reachable again, and replicates from {outcome.successor}")
+        found = add_downstream_replicas(moved, frozen.below)
+        lost = {key: why for key, why in (lost | look.verdicts).items() if key not in found}
+        for key, reason in sorted(lost.items()):
+            await self._env.journal.note(f"{key} is lost: {reason}")
+        attached = sorted(lost.keys() - silent - look.unjudged - {replica.key for replica in frozen.below})
+        if self._env.detach_lost and attached:
+            await detach_lost(self._env, self._executor, self._failed, attached, first + 1000)
+        participants = tuple(sorted({*outcome.participants, *moved}))
+        return replace(outcome, failures=lost, participants=participants), look.acknowledging
 
     async def _abandon(self, *, refusal: Refusal | None = None, error: str = "") -> ChangeResult:
         if error:

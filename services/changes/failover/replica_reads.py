@@ -23,6 +23,7 @@ from services.planning.step_kinds import StepKind
 __all__ = [
     "describe_blocked_replicas",
     "externally_moved_replicas",
+    "read_replica",
     "reread_replicas",
     "wait_semi_sync_resumed",
     "why_commits_hang",
@@ -40,7 +41,7 @@ async def reread_replicas(
 ) -> FrozenCluster:
     """Return ``frozen`` with its reachable replicas read again. Replicas that fail count as unreachable."""
     stopped = [replica for replica in frozen.reachable if replica.key not in unstopped]
-    reads = await asyncio.gather(*(_read(env, replica) for replica in stopped), return_exceptions=True)
+    reads = await asyncio.gather(*(read_replica(env, replica) for replica in stopped), return_exceptions=True)
     reachable, why = [], dict(unstopped)
     for replica, read in zip(stopped, reads, strict=True):
         if not isinstance(read, Instance):
@@ -68,7 +69,7 @@ async def reread_replicas(
 async def with_progress(env: Environment, frozen: FrozenCluster) -> FrozenCluster:
     """Return ``frozen`` with the replicas' current executed state. Retrieved sets stay as at the freeze."""
     reads = await asyncio.gather(
-        *(_read(env, replica) for replica in frozen.reachable), return_exceptions=True
+        *(read_replica(env, replica) for replica in frozen.reachable), return_exceptions=True
     )
     reachable = tuple(
         replace(
@@ -92,7 +93,9 @@ async def externally_moved_replicas(env: Environment, steps: Sequence[Step]) -> 
     keys = sorted(
         {step.instance for step in steps if step.kind is StepKind.REPOINT} & env.state.before.keys()
     )
-    reads = await asyncio.gather(*(_read(env, env.state.before[key]) for key in keys), return_exceptions=True)
+    reads = await asyncio.gather(
+        *(read_replica(env, env.state.before[key]) for key in keys), return_exceptions=True
+    )
 
     def is_moved(read: Instance) -> bool:
         planned = {step.source for step in steps if step.instance == read.key}
@@ -117,7 +120,7 @@ async def describe_blocked_replicas(env: Environment, keys: Iterable[InstanceKey
     return f"{'; '.join(texts)}: the failover is retried once that session has ended or is killed"
 
 
-async def _read(env: Environment, replica: Instance) -> Instance:
+async def read_replica(env: Environment, replica: Instance) -> Instance:
     read = env.state.ahead.take_stopped(replica.key)
     if read is None:
         session = await env.sessions.on(replica.key)

@@ -35,7 +35,7 @@ from services.planning.step_options import ApplierOptions, RepointOptions, SemiS
 from services.planning.unlogged_successor import cut_off_stages, starved_replicas
 from services.planning.writable_steps import writable_step
 
-__all__ = ["build_promotion_plan", "unblock_appliers"]
+__all__ = ["add_repoints", "build_promotion_plan", "unblock_appliers"]
 
 
 def build_promotion_plan(
@@ -70,7 +70,7 @@ def build_promotion_plan(
     if place:
         what = f"verify that its binary log still ends at {place}, where the other replicas will start"
         steps.add(next(steps.stages), StepKind.VERIFY, key, what, place=place)
-    _add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
+    add_repoints(steps, _add_switchover(steps, key, failed, gate), option, followers, place)
     if gate is None and policy.apply_promotion and _was_left_writable(chosen.instance, frozen):
         what = "set it read-only, as the failed master was"
         steps.add(next(steps.stages), StepKind.SET_READ_ONLY, key, what, required=False)
@@ -247,7 +247,7 @@ def _add_semi_sync(
         steps.add(stage, StepKind.RESTART_RECEIVER, replica, "restart its IO thread", required=False)
 
 
-def _add_repoints(
+def add_repoints(
     steps: StepList, stage: int, option: PromotionOption, followers: Followers, place: str
 ) -> None:
     chosen, acknowledging = option.candidate, {replica.key for replica in followers.acknowledging}

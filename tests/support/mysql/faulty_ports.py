@@ -49,7 +49,7 @@ class Proxy:
     ``hold()`` delays client requests until ``release()``. ``cut()`` blocks both directions, like a network
     partition, until ``reconnect()``. After ``end_replies(n)`` the server's replies stop after ``n`` more
     bytes, counted over all connections; with ``cuts`` the connection is then closed. After ``dribble(s)``
-    replies arrive at one byte every ``s`` seconds.
+    replies arrive at one byte every ``s`` seconds. ``delay_next(s)`` delays only the next new connection.
     """
 
     def __init__(self, target: InstanceKey) -> None:
@@ -61,6 +61,7 @@ class Proxy:
         self._budget: int | None = None
         self._cuts = False
         self._pause = 0.0
+        self._delays: list[float] = []
 
     async def __aenter__(self) -> Proxy:
         self._context = bad_server(self._serve)
@@ -90,7 +91,12 @@ class Proxy:
     def dribble(self, seconds: float) -> None:
         self._pause = seconds
 
+    def delay_next(self, seconds: float) -> None:
+        self._delays.append(seconds)
+
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self._delays:
+            await asyncio.sleep(self._delays.pop(0))
         server_reader, server_writer = await asyncio.open_connection(self._target.hostname, self._target.port)
         sending = asyncio.ensure_future(self._requests(reader, server_writer))
         try:
