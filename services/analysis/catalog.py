@@ -304,6 +304,16 @@ _ROWS = (
         "A group member is down or has left, and none of its replicas is replicating.", _MOVE_REPLICAS,
     ),
     (
+        _Code.LOGIN_NOT_STORED, _FAILOVER,
+        "A replica does not store its login, and forgets it when its IO thread stops.",
+        "Store it with the statements that the finding names.",
+    ),
+    (
+        _Code.RESTARTS_HELD_BACK, _FAILOVER,
+        "A replica did not reconnect after orchestray restarted its IO thread, so optional restarts wait.",
+        "Repair or retire that replica, or remove its tag `did-not-reconnect`.",
+    ),
+    (
         _Code.NO_SUCCESSOR, _FAILOVER, "If the master died, no usable replica could be promoted.",
         "Repair or add a replica that may be promoted.",
     ),

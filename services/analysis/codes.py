@@ -105,6 +105,8 @@ class AnalysisCode(str, Enum):
     UNROUTED_SUCCESSOR = "SuccessorNotRoutedStructureWarning"
     RETIRED_REPLICA = "RetiredReplicaStructureWarning"
     REPLICATION_LOGIN = "ReplicationLoginStructureWarning"
+    LOGIN_NOT_STORED = "LoginNotStoredStructureWarning"
+    RESTARTS_HELD_BACK = "RestartsHeldBackStructureWarning"
     FAILOVER_HELD_BACK = "FailoverHeldBackStructureWarning"
 
     def __str__(self) -> str:

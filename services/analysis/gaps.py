@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Literal
 
 from services.analysis.codes import AnalysisCode
@@ -37,6 +38,7 @@ from services.cluster_record.leftover_channels import leftover_channel_advice
 from services.model.advice import NO_ADVICE, Advice, Command
 from services.model.durability_policy import UNMANAGED
 from services.model.instance import Instance
+from services.model.poll_timeouts import as_last_seen, has_timed_out, is_stalled
 from services.model.topology.tree import Cluster, Topology
 from services.planning.fitness import closed_advice
 
@@ -52,44 +54,46 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
     # A deposed master is excluded, because its commits must stay blocked.
     is_master = is_live and not cluster.is_fragment and cluster.master_key == server.key
     durability = policy.durability(cluster.name, cluster.alias) if is_master else UNMANAGED
-    is_managed = durability.is_managed and facts.is_valid
+    seen = replace(facts, is_valid=True, instance=as_last_seen(server)) if has_timed_out(server) else facts
+    is_managed = durability.is_managed and seen.is_valid
     deposed = _deposed_master_warning(server, topology, policy)
     undeclared = is_live and undeclared_source_warning(facts, topology)
     is_exposed = not (undeclared or server.read_only or server.is_downtimed)
     lost = (
         is_live
         and not deposed
-        and (unfinished_promotion_warning(server, topology) or lost_replica_warning(server, topology))
+        and (unfinished_promotion_warning(server, topology) or lost_replica_warning(seen.instance, topology))
     )
     results: dict[AnalysisCode, Advice | Iterator[Finding] | Literal[False]] = {
-        _Code.NO_FAILOVER_SUPPORT: is_live and _gtid_warning(facts),
+        _Code.NO_FAILOVER_SUPPORT: is_live and _gtid_warning(seen),
         _Code.MISSING_PRIVILEGES: _privilege_warning(server, cluster, policy),
         _Code.SEMI_SYNC_NOT_LOSSLESS: is_live
         and not (is_managed or cluster.is_fragment)
-        and semi_sync_gap(facts),
+        and semi_sync_gap(seen),
         _Code.GROUP_QUORUM_LOST: lost_quorum_warning(server),
         _Code.GROUP_MEMBER_OFFLINE: is_live and offline_member_warning(server, topology),
         _Code.EXTERNAL_SOURCE: undeclared
         or ((is_master or server.in_group) and external_channel_warning(facts, policy)),
         _Code.WRITABLE_REPLICA: is_exposed
         and policy.recovers_master(cluster.name, cluster.alias)
-        and writable_replica_warning(server, topology),
+        and writable_replica_warning(seen.instance, topology),
         _Code.DEPOSED_MASTER: deposed,
         _Code.DUPLICATE_SERVER_ID: is_live and duplicate_server_id_warning(facts),
         _Code.LOST_REPLICA: lost,
-        _Code.COMMITS_BLOCKED: is_master and blocked_commits_warning(facts, durability),
-        _Code.ACKNOWLEDGER_STOPPED: is_master and stopped_acknowledgers_warning(facts),
-        _Code.CLOSED_MASTER: is_master and facts.is_valid and _closed_warning(server),
+        _Code.COMMITS_BLOCKED: is_master
+        and blocked_commits_warning(seen if is_stalled(server) else facts, durability),
+        _Code.ACKNOWLEDGER_STOPPED: is_master and stopped_acknowledgers_warning(seen),
+        _Code.CLOSED_MASTER: is_master and seen.is_valid and _closed_warning(server),
         _Code.UNPROTECTED_MASTER: is_managed and unprotected_master_warning(server),
         _Code.DURABILITY_POLICY_NOT_MET: is_managed
         and unmet_policy_warning(server, facts.replicas, durability),
         _Code.DETACHED_MEMBER: is_master and missed_member_findings(facts, topology, durability),
         _Code.NO_WRITEABLE_MASTER: is_master and read_only_ring_warning(server, topology),
         _Code.SECOND_WRITER: is_master and promoted_member_findings(server, topology),
-        _Code.MASTER_LOST_DATA: is_master and lost_data_warning(facts),
-        _Code.LEFTOVER_CHANNEL: is_master and facts.is_valid and leftover_channel_advice(server),
-        _Code.APPLIER_BLOCKED: is_live and not is_master and blocked_applier_warning(facts),
-        _Code.EVENTS_ON_REPLICA: not (is_master or server.in_group) and _events_warning(server),
+        _Code.MASTER_LOST_DATA: is_master and lost_data_warning(seen),
+        _Code.LEFTOVER_CHANNEL: is_master and seen.is_valid and leftover_channel_advice(server),
+        _Code.APPLIER_BLOCKED: is_live and not is_master and blocked_applier_warning(seen),
+        _Code.EVENTS_ON_REPLICA: not (is_master or server.in_group) and _events_warning(seen.instance),
     }
     found: list[Finding] = []
     for code, result in results.items():

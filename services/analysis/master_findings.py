@@ -11,6 +11,7 @@ from services.analysis.outages import read_only_advice
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.server_findings import failed_check, unreachable_finding
 from services.analysis.stranded_servers import (
+    describe_lost,
     detached_member_finding,
     former_master_warning,
     master_of,
@@ -23,7 +24,7 @@ from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_master_in_service, is_unprotected
 from services.model.instance import Instance
 from services.model.rejoin_state import rejoin_advice
-from services.model.topology.aliases import REBUILDING
+from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 from services.planning.compatibility import why_settings_incompatible
@@ -34,6 +35,7 @@ __all__ = [
     "fallback_finding",
     "fragment_advice",
     "promoted_member_findings",
+    "semi_sync_findings",
     "writer_findings",
 ]
 
@@ -55,7 +57,14 @@ def writer_findings(
         has_writer = any(server.is_last_check_valid and not server.read_only for server in servers)
         if len(servers) > 1 and not has_writer and not master.is_standby:
             yield finding_of(_Code.NO_WRITEABLE_MASTER, key, read_only_advice(master, topology))
-    elif is_waiting_for_ack(master.commit_wait):
+    else:
+        yield from semi_sync_findings(master, topology)
+
+
+def semi_sync_findings(master: Instance, topology: Topology) -> Iterator[Finding]:
+    """Report a writable master whose commits wait for semi-sync, or have stopped waiting for it."""
+    key = master.key
+    if is_waiting_for_ack(master.commit_wait):
         yield finding_of(
             _Code.COMMITS_BLOCKED, key, Advice(f"the commits of {key} wait for a semi-sync replica")
         )
@@ -138,6 +147,9 @@ def _root_finding(
     if is_old_master:
         text = deposed_master_advice(server, master, topology, policy)
         return finding_of(_Code.DEPOSED_MASTER, key, text, label="old master, does not replicate")
+    if server.downtime_reason == LOST_IN_RECOVERY and server.master_key.is_detached:
+        text = rejoin_or_rebuild(server, master, topology).after(describe_lost(server))
+        return finding_of(_Code.LOST_REPLICA, key, text, label="left behind, and detached")
     return detached_member_finding(server, master, topology)
 
 

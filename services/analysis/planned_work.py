@@ -26,8 +26,11 @@ _DURING_A_SWITCH = frozenset({_Code.NO_WRITEABLE_MASTER, _Code.SECOND_WRITER})
 """The polls of the old and the new master can be from either side of the switch."""
 _SIGNS_OF_WRITES = (_Code.WRITABLE_REPLICA, _Code.ERRANT_GTID)
 _NOT_BY_REPLICAS = frozenset(
-    {_Code.MISSING_PRIVILEGES, _Code.FAILOVER_HELD_BACK, _Code.UNROUTED_SUCCESSOR, _Code.REPLICATION_LOGIN}
-)
+    {
+        _Code.MISSING_PRIVILEGES, _Code.FAILOVER_HELD_BACK, _Code.UNROUTED_SUCCESSOR, _Code.REPLICATION_LOGIN,
+        _Code.LOGIN_NOT_STORED, _Code.RESTARTS_HELD_BACK,
+    }
+)  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

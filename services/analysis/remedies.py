@@ -89,6 +89,10 @@ class RemedyChecker:
         if target.read_only and not target.replication_running:  # a former member may return
             target = replace(target, cluster_id=cluster.id)
             servers = tuple(target if server.key == target.key else server for server in servers)
+        master = self.topology.instances.get(cluster.master_key)
+        if master is not None and master.may_be_waiting_for_ack and policy.rejoin.is_managed:
+            master = replace(master, is_last_check_valid=True)  # the rebuild first holds its writes
+            servers = tuple(master if server.key == master.key else server for server in servers)
         request = RebuildRequest(
             target=target.key, master=cluster.master_key, donor=donor, has_hook=self.has_rebuild_hook
         )

@@ -16,6 +16,7 @@ from services.model.holdings import relay_log_caution
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.lossless import too_few_acks_warning, unsafe_settings
 from services.model.plurals import pluralize
+from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
 from services.planning.failover.frozen_cluster import is_receiving
@@ -189,7 +190,11 @@ def unmet_policy_warning(master: Instance, replicas: Sequence[Instance], policy:
         kind = "a Galera node" if master.is_galera_node else "a Group Replication member"
         why = Advice(f"it is {kind}", "set the policy to unmanaged for this cluster")
     else:
-        why = _why_impossible(master, replicas, policy) or _why_pending(master, replicas, policy)
+        why = (
+            _why_impossible(master, replicas, policy)
+            or _why_none_joins(master, replicas, policy)
+            or _why_pending(master, replicas, policy)
+        )
     cause = joined((f"DurabilityPolicy {policy.name} is not met for {master.key}", why.cause), ": ")
     return why and Advice(cause, why.fix)
 
@@ -219,6 +224,16 @@ def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: Dura
             "add one, or set the policy to lossless",
         )
     return NO_ADVICE
+
+
+def _why_none_joins(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> Advice:
+    eligible = [replica for replica in replicas if not why_cannot_acknowledge(replica, master, policy)]
+    if any(peer.semi_sync_replica_status or not lacks_stored_login(peer, master) for peer in eligible):
+        return NO_ADVICE
+    return Advice(
+        "enabling semi-sync restarts a replica's IO thread, and no replica stores its login",
+        unstored_login_advice(eligible[0]).fix,
+    )
 
 
 def _why_pending(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> Advice:

@@ -67,6 +67,8 @@ def failed_check(server: Instance) -> tuple[str, str, str]:
         return problem, f"{server.key} {problem}", fix
     state = f"has been unreachable since {seen}" if seen else "is unreachable"
     fix = "start it" if outcome is CheckOutcome.REFUSED else "start it, or repair the network"
+    if outcome in (CheckOutcome.SILENT, CheckOutcome.STALLED):  # it accepts connections, so it is running
+        fix = "check its load, its disks and the network"
     return f"unreachable since {seen}" if seen else "unreachable", f"{server.key} {state}", fix
 
 

@@ -48,6 +48,7 @@ from services.model.topology.tree import Topology
 
 __all__ = [
     "broken_replicas_advice",
+    "describe_lost",
     "detached_member_finding",
     "former_master_warning",
     "lost_replica_warning",
@@ -95,9 +96,14 @@ def lost_replica_warning(server: Instance, topology: Topology) -> Advice:
         advice = NO_ADVICE
     else:
         advice = rejoin_or_rebuild(server, master, topology)
-    lost = f"{server.key} was lost in a failover and serves stale data"
     later = Advice("", "it can rejoin once its cluster has a writable master")
-    return (advice or later).after(lost) if is_lost else advice
+    if server.master_key.is_detached and master is not None and master.key == server.key:
+        later = Advice("", "run ", Command("rejoin", server.key))  # its own tree does not show that master
+    return (advice or later).after(describe_lost(server)) if is_lost else advice
+
+
+def describe_lost(replica: Instance) -> str:
+    return f"{replica.key} was lost in a failover and serves stale data"
 
 
 def _not_started_warning(replica: Instance, topology: Topology) -> Advice:
@@ -158,7 +164,7 @@ def _failed_rebuild_warning(server: Instance, topology: Topology) -> Advice:
 def _may_be_replaced(master: Instance, topology: Topology) -> bool:
     """Return whether a server with more data may still become the master. If so, no rebuild is advised."""
     if not master.is_last_check_valid:
-        return True
+        return master.read_only or not master.may_be_waiting_for_ack
     if not master.read_only or master.durability.is_held:
         return False
     if master.is_standby:

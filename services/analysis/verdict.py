@@ -14,12 +14,13 @@ from services.analysis.catalog import CATALOG, Consequence, Severity
 from services.analysis.codes import AnalysisCode, RecoveryKind
 from services.analysis.families import Family, is_newcomer
 from services.analysis.finding import Finding, finding_of
-from services.analysis.master_findings import detached_findings, writer_findings
+from services.analysis.master_findings import detached_findings, semi_sync_findings, writer_findings
 from services.analysis.outlook_findings import NO_PROSPECT, Prospect, held_back_findings, successor_findings
 from services.analysis.pending_automation import is_witness_test_due, with_policy_state
 from services.analysis.planned_work import NO_WORK, PlannedWork
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis
+from services.analysis.restart_findings import restart_findings
 from services.analysis.routing_findings import routing_findings
 from services.analysis.server_findings import (
     data_findings,
@@ -33,6 +34,7 @@ from services.analysis.tested_readiness import login_findings
 from services.model.advice import NO_ADVICE, Advice, joined, merged
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
+from services.model.poll_timeouts import as_last_seen, is_stalled
 from services.model.topology.tree import Topology
 from services.planning.fitness import is_offline
 from services.planning.plan import Refusal
@@ -94,9 +96,12 @@ def judge(
     if master is not None and master.last_check_outcome is not CheckOutcome.UNKNOWN:
         found[:0] = detached_findings(family, master, topology, policy)
         found += routing_findings(master, servers)
+        found += restart_findings(master, [peer for peer in servers if not policy.ignores_problems(peer.key)])
         if master.is_last_check_valid or not _has_failure_code(entries.get(master.key)):
             found += writer_findings(family, master, servers, topology)
-        if master.is_last_check_valid and not is_offline(master):
+        if is_stalled(master) and not (master.read_only or family.cluster.is_fragment):
+            found += semi_sync_findings(master, topology)
+        if (master.is_last_check_valid or is_stalled(master)) and not is_offline(master):
             found += (*successor_findings(master, servers, prospect), *held_back_findings(master, prospect))
             found += login_findings(master) if policy.tests_logins_of(family.cluster) else ()
         entry = entries.get(master.key)
@@ -186,10 +191,12 @@ def _server_findings(
             continue
         if not server.is_last_check_valid:
             yield from () if server.key in roots else [unreachable_finding(server)]
-        elif server.cluster_name == family.cluster.name:
-            yield from replication_findings(server, topology, policy)
-            yield from data_findings(server, master)
-        if server.unverified_tables and server.is_last_check_valid:
+        if not (seen := as_last_seen(server)).is_last_check_valid:
+            continue
+        if server.cluster_name == family.cluster.name:
+            yield from replication_findings(seen, topology, policy)
+            yield from data_findings(seen, master)
+        if server.unverified_tables:
             cluster = family.cluster
             has_hook = policy.has_rebuild_hook(cluster.name, cluster.alias)
             yield unverified_tables_finding(server, can_copy=has_hook and server.key != cluster.master_key)

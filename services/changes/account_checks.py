@@ -54,6 +54,8 @@ class AccountChecks:
         self._connections: dict[tuple[InstanceKey, str], tuple[str, ...]] = {}
         self._lock = asyncio.Lock()
         self.untested: set[str] = set()
+        self.passwordless: set[str] = set()
+        """The users that have logged in without a password."""
         self.is_inconclusive = False
         """Whether a passing error kept a login from being tested."""
         self.accounts: dict[InstanceKey, tuple[ReplicationAccount | None, bool]] = {}
@@ -103,6 +105,8 @@ class AccountChecks:
             except StoreError:  # without the history, a login might be one refusal too many
                 attempt = self._tried[source, account] = None
         self.is_inconclusive |= attempt is None
+        if attempt is not None and not attempt.error and not account.password:
+            self.passwordless.add(account.user)
         if attempt is None or attempt.error:
             self.untested.add(f"{label} was not checked on {source}: it cannot log in from this node")
         elif attempt.has_hourly_limit:

@@ -99,6 +99,10 @@ class ClusterStore(Protocol):
         """Record that any successor of the master needs these transactions. Raises ExecutionError."""
         ...
 
+    async def record_failed_reconnect(self, replica: InstanceKey) -> None:
+        """Record that a replica did not reconnect after a restart of its IO thread. This never fails."""
+        ...
+
     async def is_master(self, server: InstanceKey) -> bool: ...
 
     async def why_not_reopen(self, server: InstanceKey) -> str:

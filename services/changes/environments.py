@@ -11,6 +11,7 @@ from services.changes.change import ChangeObserver
 from services.changes.client_traffic import Clients
 from services.changes.commit_locks import CommitLocks
 from services.changes.environment import ClusterStore, Environment, Journal
+from services.changes.failed_reconnects import tag_failed_reconnect
 from services.changes.sessions import Sessions
 from services.changes.step_errors import RecoveryInterruptedError
 from services.changes.wait_reports import WaitReporter
@@ -128,6 +129,10 @@ class _ClusterInStore:
             await self.observer.require_gtids(master, gtids)
         except (NodeError, StoreError) as error:
             raise RecoveryInterruptedError(f"the cluster record could not be updated: {error}") from None
+
+    async def record_failed_reconnect(self, replica: InstanceKey) -> None:
+        await tag_failed_reconnect(self.store, replica)
+        self.observer.changed((replica,))
 
     async def is_master(self, server: InstanceKey) -> bool:
         clusters = await self.store.clusters.load()

@@ -45,6 +45,7 @@ __all__ = [
     "shares_history",
     "transactions_on",
     "was_reloaded",
+    "with_sampled_loss",
 ]
 
 _REFUSED_BY_SOURCE = 1236
@@ -118,6 +119,21 @@ def has_lost_transactions(before: Instance, after: Instance) -> bool:
     if is_same_run(after.started_at, before.started_at) and not was_stopped:
         return False
     return bool(parse_gtids_for(after, before.executed) - parse_gtids_for(after, after.executed))
+
+
+def with_sampled_loss(master: Instance) -> Instance:
+    """Let a sample of the waiting commits stand in for a hanging poll, if it shows that GTIDs are gone.
+
+    After RESET MASTER on a busy MariaDB master, commits wait at once, and no further poll completes.
+    """
+    wait = master.commit_wait
+    if wait is None or not wait.executed or not master.may_be_waiting_for_ack:
+        return master
+    if parse_gtids_for(master, wait.executed) >= parse_gtids_for(master, master.executed):
+        return master
+    return replace(
+        master, gtid_binlog_state=wait.executed, seen_at=master.checked_at, is_last_check_valid=True
+    )
 
 
 def may_be_in_errant_reset(before: Instance, after: Instance) -> bool:

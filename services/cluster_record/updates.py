@@ -12,6 +12,7 @@ from services.cluster_record.lost_data import (
     records_of,
     role_elsewhere,
     transactions_on,
+    with_sampled_loss,
 )
 from services.cluster_record.members import (
     SETTLED_SECONDS,
@@ -76,7 +77,7 @@ def update_cluster_record(
         demoted = replace(_master_of(record), role=Role.GROUP_MEMBER if master.in_group else Role.REPLICA)
         record = _with_orphans(_with_member(record, demoted), master, topology.instances_of(cluster))
         return replace(record, writes=WriteState.NEVER), {}
-    update = _RecordUpdate(record, master, topology, pending)
+    update = _RecordUpdate(record, with_sampled_loss(master), topology, pending)
     return update.record(topology.instances_of(cluster)), update.pending
 
 

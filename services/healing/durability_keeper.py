@@ -7,6 +7,7 @@ from dataclasses import replace
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
+from services.changes.failed_reconnects import with_failed_reconnects
 from services.changes.reasons import observe_only_reason
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
@@ -119,7 +120,7 @@ class DurabilityKeeper:
             # Poll the recorded replicas too: one that has left the cluster may have been promoted manually.
             recorded = records[cluster.master_key].replicas if cluster.master_key in records else ()
             polled = await self._runner.observer.fresh_view_of(cluster.master_key, (*others, *recorded))
-            view = polled.with_durability(records)
+            view = await with_failed_reconnects(store, polled.with_durability(records))
             if polled.cluster.master_key != cluster.master_key or polled.cluster.is_fragment:
                 view = replace(view, instances=(), strays=())  # nothing can be planned for a former master
             return view

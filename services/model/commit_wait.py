@@ -63,6 +63,8 @@ class CommitWait(Value, frozen=True):
     seconds: int
     is_disk_full: bool = False
     holder: LockHolder | None = None
+    executed: str = ""
+    """The GTID state of a MariaDB server, whose polls can hang while commits wait."""
 
 
 def is_waiting_for_ack(wait: CommitWait | None) -> bool:

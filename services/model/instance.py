@@ -164,6 +164,8 @@ class Instance(Value, frozen=True, kw_only=True):
     sql_delay_seconds: int = 0
     has_replication_credentials: bool = False
     replication_credentials_available: bool = False
+    stored_user: str | None = None  # in mysql.slave_master_info; None if that cannot be read
+    has_stored_password: bool = False
     allow_tls: bool = False
     replication_get_source_public_key: bool | None = None
     replication_tls: ChannelTls = NO_TLS
@@ -282,6 +284,7 @@ class Instance(Value, frozen=True, kw_only=True):
     declined_repair: str = ""  # why RejoinPolicy has left it alone
     unreceived_seconds: int = 0  # how long its IO thread has received nothing although its source is ahead
     exposures: tuple[Exposure, ...] = ()  # its own and, on a master, those of forgotten servers
+    has_failed_reconnect: bool = False  # tagged FAILED_RECONNECT
     is_retired: bool = False  # tagged RETIRED
     is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS

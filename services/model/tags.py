@@ -20,6 +20,7 @@ from services.model.records.registrations import InstanceTag
 
 __all__ = [
     "EXPOSED_READERS",
+    "FAILED_RECONNECT",
     "INCOMPLETE_COPY",
     "INCOMPLETE_REWIND",
     "MISSING_CHANNEL",
@@ -48,6 +49,8 @@ EXPOSED_READERS = "exposed-readers"
 """The tag of an old master whose binary log readers may have received transactions that were then lost."""
 MISSING_CHANNEL = "missing-external-channel"
 """The tag of a master on which the channels to the external sources in its value could not be created."""
+FAILED_RECONNECT = "did-not-reconnect"
+"""The tag of a replica that has not replicated since orchestray restarted its IO thread, with that time."""
 RETIRED = "retired"
 """The tag of a server that was removed for good. It is rediscovered only if it replicates again."""
 _NEGATION_PREFIXES = ("~", "!")

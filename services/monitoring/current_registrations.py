@@ -59,6 +59,7 @@ class CurrentRegistrations:
     declined: tuple[DeclinedRepair, ...] = ()
     half_rewound: frozenset[InstanceKey] = frozenset()
     retired: frozenset[InstanceKey] = frozenset()
+    failed_reconnects: frozenset[InstanceKey] = frozenset()
     unrouted: frozenset[InstanceKey] = frozenset()
     """Servers that HAProxy's writer checks do not name. Only the leader knows them."""
     backends: frozenset[InstanceKey] = frozenset()
@@ -86,6 +87,7 @@ class CurrentRegistrations:
         differing = set(map(resolve, self.differing))
         inventory.retired = retired = frozenset(map(resolve, self.retired))
         half_rewound = set(map(resolve, self.half_rewound))
+        keys |= (failed_reconnects := set(map(resolve, self.failed_reconnects)))
         keys |= self.backends | differing | half_rewound | retired | self.unrouted
         unverified = {resolve(key): tables or "unknown" for key, tables in self.unverified.items()}
         exposures = self._exposures_by_server(inventory)
@@ -107,6 +109,7 @@ class CurrentRegistrations:
                 "exposures": exposures.get(key, ()),
                 "declined_repair": declined.get(key, ""),
                 "is_half_rewound": key in half_rewound,
+                "has_failed_reconnect": key in failed_reconnects,
                 "is_retired": key in retired,
                 "is_unrouted": key in self.unrouted,
                 "needs_accept_loss": key in unclonable,

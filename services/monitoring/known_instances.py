@@ -106,6 +106,7 @@ def _is_registered(instance: Instance) -> bool:
         or instance.exposures
         or instance.declined_repair
         or instance.is_half_rewound
+        or instance.has_failed_reconnect
         or instance.is_retired
         or instance.is_unrouted
         or instance.needs_accept_loss

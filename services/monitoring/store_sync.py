@@ -15,6 +15,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.tags import (
     EXPOSED_READERS,
+    FAILED_RECONNECT,
     INCOMPLETE_COPY,
     INCOMPLETE_REWIND,
     NEEDS_ACCEPT_LOSS,
@@ -26,6 +27,7 @@ from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
 from services.monitoring.cluster_record_sync import ClusterRecordSync
 from services.monitoring.current_registrations import CurrentRegistrations
+from services.monitoring.failed_reconnects import untag_reconnected
 from services.monitoring.instance_json import instance_from_json
 from services.monitoring.instance_writer import InstanceWriter
 from services.monitoring.inventory import Inventory
@@ -40,6 +42,7 @@ __all__ = ["StoreSync"]
 
 _log = structlog.get_logger(__name__)
 _EFFECTIVE_TAGS = (
+    FAILED_RECONNECT,
     INCOMPLETE_COPY,
     NEEDS_ACCEPT_LOSS,
     SKIPPED_TRANSACTION,
@@ -229,6 +232,7 @@ class StoreSync:
             unclonable=frozenset(tagged[NEEDS_ACCEPT_LOSS]),
             differing=frozenset(tagged[SKIPPED_TRANSACTION]),
             retired=frozenset(tagged[RETIRED]),
+            failed_reconnects=frozenset(tagged[FAILED_RECONNECT]),
             half_rewound=frozenset(tagged[INCOMPLETE_REWIND]),
             unverified=tagged[UNVERIFIED_TABLES],
             exposures=await read_exposures(store, tagged[EXPOSED_READERS]),
@@ -241,7 +245,8 @@ class StoreSync:
             remaining = await update_lost_downtimes(
                 registrations.downtimes, topology, self._store.registrations, self._event
             )
-            registrations = replace(registrations, downtimes=remaining)
+            failed = await untag_reconnected(tagged[FAILED_RECONNECT], self._inventory.instances, store.tags)
+            registrations = replace(registrations, downtimes=remaining, failed_reconnects=failed)
         recoveries_enabled = await self._store.registrations.recoveries_enabled(utc_now())
         if self._in_raft or not self.is_leader:
             has_changed = self._mirror_stored_servers(await self._store.instances.keys())

@@ -23,6 +23,7 @@ __all__ = [
     "apply_ciphersuites",
     "apply_gtid_assignment",
     "apply_replica_status",
+    "apply_stored_login",
     "channel_from_row",
     "default_channel",
     "format_filter_rules",
@@ -173,6 +174,15 @@ def apply_ciphersuites(instance: Instance, rows: Sequence[Row]) -> Instance:
             ),
         },
     )
+
+
+def apply_stored_login(instance: Instance, rows: Sequence[Row]) -> Instance:
+    """Return the instance with the login that its channel stores. The status shows the one that is in use."""
+    row = next((row for row in rows if text(row["Channel_Name"]) == instance.channel_name), None)
+    login = (None, False) if row is None else (text(row["user"]), bool(int(row["has_password"] or 0)))
+    if login == (instance.stored_user, instance.has_stored_password):
+        return instance
+    return with_fields(instance, {"stored_user": login[0], "has_stored_password": login[1]})
 
 
 def apply_gtid_assignment(instance: Instance, names: Collection[str]) -> Instance:

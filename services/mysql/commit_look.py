@@ -87,6 +87,8 @@ class CommitSampler:
             self.found = self._watch.seen(waiting, str(executed[0]["executed"] or ""), now)
             if self.found is None or not self.found.seconds:
                 return
+            if dialect.mariadb:
+                self.found = replace(self.found, executed=str(executed[0]["executed"] or ""))
             if any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions):
                 self.found = replace(self.found, is_disk_full=True)
             elif self.found.cause is WaitCause.READ_LOCK:

@@ -157,15 +157,15 @@ class Dialect:
 
     @property
     def channel_details(self) -> str:
-        """Return the query for each channel's TLS 1.3 ciphersuites and whether it has a stored account.
+        """Return the query for each channel's TLS 1.3 ciphersuites and stored login, without the password.
 
-        The replica status shows neither. Returns "" on MariaDB, which has no mysql.slave_master_info.
+        The replica status shows none of these. Returns "" on MariaDB, which has no mysql.slave_master_info.
         """
         if self.mariadb:
             return ""
         suites = "Tls_ciphersuites" if self.since >= (8, 0, 23) else "NULL"
         return (
-            "SELECT Channel_name AS Channel_Name, User_name > '' AS has_account, "
+            "SELECT Channel_name AS Channel_Name, User_name AS user, User_password > '' AS has_password, "
             f"{suites} AS Source_TLS_Ciphersuites FROM mysql.slave_master_info"
         )
 

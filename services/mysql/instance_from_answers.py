@@ -18,6 +18,7 @@ from services.mysql.channels_from_rows import (
     apply_ciphersuites,
     apply_gtid_assignment,
     apply_replica_status,
+    apply_stored_login,
     format_filter_rules,
 )
 from services.mysql.column_values import named_values, text
@@ -206,7 +207,10 @@ def _apply_channels(instance: Instance, answers: Answers, policy: DiscoveryPolic
         return with_fields(apply_replica_status(instance, []), {"external_channels": external})
     if instance.external_channels:
         instance = with_fields(instance, {"external_channels": ()})
-    instance = apply_ciphersuites(apply_replica_status(instance, channels), answers.get(Topic.SOURCES, []))
+    stored = answers.get(Topic.SOURCES, [])
+    instance = apply_stored_login(
+        apply_ciphersuites(apply_replica_status(instance, channels), stored), stored
+    )
     return apply_gtid_assignment(
         instance, {text(row["Channel_Name"]) for row in answers.get(Topic.APPLIERS, [])}
     )
@@ -265,7 +269,7 @@ def _is_dump_thread(row: Row) -> bool:
 
 
 def _privilege_fields(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
-    kept = any(int(row["has_account"] or 0) for row in answers.get(Topic.SOURCES, []))
+    kept = any(row["user"] for row in answers.get(Topic.SOURCES, []))
     missing = missing_privileges(version, answers.get(Topic.GRANTS, []))
     lacking = (missing.description if missing else "", _strict_mode_problem(answers.get(Topic.PLUGINS, [])))
     return {

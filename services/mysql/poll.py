@@ -14,6 +14,7 @@ from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.model.master_settings import is_any_closed
 from services.model.progress import differs_only_in_progress
+from services.model.receiver_restarts import lacks_stored_login
 from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
 from services.mysql.column_values import flag, named_values
 from services.mysql.connection import Connection, Login, Row
@@ -127,6 +128,10 @@ class PolledServer:
         await self._update(_without_events(due) if is_optional else due, timeout)
         if is_optional and self._answers[Topic.VARIABLES][0].get("event_scheduler") == "ON":
             await self._update_events(due, timeout)
+        if self._has_other_users and (
+            stored := [q for q in self._queries_for(Topic.SOURCES) if q not in due]
+        ):
+            await self._update(stored, timeout)
         if self._has_become_writable:  # a new master that rejects clients must be reported at once
             await self._update(self._queries_for(Topic.MASTER_SETTINGS), timeout)
         if (
@@ -175,7 +180,7 @@ class PolledServer:
         return b"".join(result.head + result.body for result in self._batch[1])
 
     def _regular_queries(self, *, with_settings: bool = False) -> tuple[PollQuery, ...]:
-        with_settings = with_settings or self._is_closed
+        with_settings = with_settings or self._is_closed or self._lacks_login
         due = regular_queries(self._queries, self._readers_changed, self._watches_events, with_settings)
         return tuple(query for query in due if query.topic not in self._refusals) if self._refusals else due
 
@@ -221,6 +226,18 @@ class PolledServer:
     def _is_closed(self) -> bool:
         """Return whether a setting keeps applications out. A DBA who changes it expects a prompt result."""
         return self._last is not None and is_any_closed(self._last[1].master_settings)
+
+    @property
+    def _lacks_login(self) -> bool:
+        """Return whether the channel may not store its login. A DBA who stores it expects a prompt result."""
+        return self._last is not None and lacks_stored_login(self._last[1], None)
+
+    @property
+    def _has_other_users(self) -> bool:
+        """Return whether the channels' users have changed, which outdates the stored logins."""
+        now = self._answers[Topic.CHANNELS]
+        before = now if self._last is None else self._last[0][Topic.CHANNELS]
+        return now is not before and _users_of(now) != _users_of(before)
 
     @property
     def _has_lasting_filters(self) -> bool:
@@ -394,6 +411,10 @@ class PolledServer:
                 raise refusal from None
         self._queries = tuple(fallback if other is query else other for other in self._queries)
         return answer
+
+
+def _users_of(channels: Sequence[Row]) -> list[object]:
+    return [row.get("Source_User", row.get("Master_User")) for row in channels]
 
 
 @lru_cache(maxsize=256)

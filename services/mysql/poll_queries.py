@@ -169,7 +169,7 @@ def regular_queries(
     queries: tuple[PollQuery, ...], with_readers: bool, with_events: bool, with_settings: bool
 ) -> tuple[PollQuery, ...]:
     """Return the queries of a poll that omits the rare ones."""
-    wanted = {Topic.EVENTS: with_events, Topic.MASTER_SETTINGS: with_settings}
+    wanted = {Topic.EVENTS: with_events, Topic.MASTER_SETTINGS: with_settings, Topic.SOURCES: with_settings}
     return tuple(
         query
         for query in queries

@@ -15,6 +15,7 @@ from services.changes.cluster_view import ClusterView
 from services.config import Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.poll_timeouts import is_stalled
 from services.model.records.recoveries import Recovery, ReportEvent
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.inventory import Inventory
@@ -197,7 +198,7 @@ def _needs_outlook(
 ) -> bool:
     """The recovery of a failed master logs its own reasons, and nobody expects an unwanted failover."""
     is_ordinary = not master.is_replica and (entry is None or entry.analysis is AnalysisCode.NO_PROBLEM)
-    return master.is_last_check_valid and (
+    return (master.is_last_check_valid or is_stalled(master)) and (
         policy.recovers_master(cluster.name, cluster.alias) or not is_ordinary
     )
 

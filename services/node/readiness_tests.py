@@ -153,7 +153,11 @@ class ReadinessTests:
         if replicas[_REPLICAS:]:
             checks.untested.add(f"the accounts of only {_REPLICAS} of {len(replicas)} replicas were checked")
         result = LoginTest(
-            master=master.key, failure=failure.cause, fix=failure.fix, untested=tuple(sorted(checks.untested))
+            master=master.key,
+            failure=failure.cause,
+            fix=failure.fix,
+            untested=tuple(sorted(checks.untested)),
+            passwordless=tuple(sorted(checks.passwordless)),
         )
         if result != master.login_test:
             await LOGIN_TESTS.put(self._store, cluster.id, result)

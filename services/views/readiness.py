@@ -134,7 +134,8 @@ def _policy_notes(outlook: Outlook, replicas: Iterable[Instance]) -> Iterator[st
 
 def _replication_account_notes(replicas: Iterable[Instance]) -> Iterator[str]:
     for replica in replicas:
-        if replica.is_last_check_valid and not replica.replication_credentials_available:
+        is_readable = replica.replication_credentials_available or replica.stored_user is not None
+        if replica.is_last_check_valid and not is_readable:
             fix = "set ReplicationCredentialsQuery"
             if not replica.is_mariadb:
                 table = " and master_info_repository = TABLE" * replica.version.startswith("5.")

@@ -50,6 +50,8 @@ class Report:
     found: WitnessVerdict
     text: str
     was_restarted: bool = False
+    is_refused: bool = False
+    """Whether the master replied to the restarted IO thread with an error."""
 
 
 async def choose_channel(session: FencedSession) -> Instance:
@@ -125,7 +127,8 @@ async def watch(session: FencedSession, wait_seconds: float, *, was_restarted: b
             # Without a restart, the error may be old.
             answered = WitnessVerdict.ALIVE if was_restarted else WitnessVerdict.UNKNOWN
             found = WitnessVerdict.DEAD if errno in NETWORK_ERRNOS else answered
-            return Report(found, f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]")
+            text = f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]"
+            return Report(found, text, is_refused=found is WitnessVerdict.ALIVE)
         if state == "Preparing" and connects_now:
             return Report(WitnessVerdict.ALIVE, f"{key} logged in to the master")
         if state not in ("Connecting", "Preparing"):

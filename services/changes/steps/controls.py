@@ -11,6 +11,7 @@ from services.changes.steps.actions import implements
 from services.changes.steps.blocked_replicas import check_no_waiting_stop
 from services.changes.steps.channel_settings import UNREADABLE_CHANNEL
 from services.changes.steps.fencing import fence, kill_waiting_writers
+from services.changes.steps.reconnects import expecting_reconnect
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -37,6 +38,8 @@ _UNKNOWN_VARIABLE = 1193
 _RUNNING_SECONDS = 1.0
 _STEADY_SECONDS = 0.2
 """An IO thread fetches the first events, or is rejected by its source, within this time."""
+_REJECTION_SECONDS = 0.1
+"""A source that rejects a replica after its login does so within this time."""
 _THREADS = ("Replica_IO_Running", "Replica_SQL_Running")
 _FLUSH_SECONDS = 10.0
 _SOURCE_SIDE = ("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled")
@@ -164,7 +167,10 @@ async def restart_receiver(step: Step, env: Environment) -> None:
             raise StepFailedError(step, f"restarting its IO thread would discard its relay log, and {lost}")
     await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     await session.act(dialect.start_receiver, step=str(step.number), timeout=env.timing.stop)
-    await _wait_running(step, env, session, "Replica_IO_Running")
+    async with expecting_reconnect(step, env):
+        await _wait_running(step, env, session, "Replica_IO_Running")
+        await asyncio.sleep(_REJECTION_SECONDS)
+        await _wait_running(step, env, session, "Replica_IO_Running")
 
 
 @implements(StepKind.RESTART_APPLIER)

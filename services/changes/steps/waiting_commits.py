@@ -18,9 +18,11 @@ from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.channel_changes import resume_gtid, use_gtid, use_position
+from services.changes.steps.ahead_of_log import reconnect_if_ahead
+from services.changes.steps.channel_changes import resume_gtid, use_position
 from services.changes.steps.fencing import WAITING_COMMITS
 from services.changes.steps.pointing import wait_receiving
+from services.changes.steps.reconnects import expecting_reconnect
 from services.changes.steps.relay_logs import channel_of
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import NO_KEY
@@ -45,20 +47,22 @@ _COUNTERS = (
 @implements(StepKind.RELEASE_WRITES)
 async def release_writes(step: Step, env: Environment) -> None:
     """Release the master's waiting commits. ``step.source`` is a replica that has begun to acknowledge."""
-    master = await env.sessions.on(step.instance)
     on_replica = replace(step, instance=step.source, source=step.instance, threads=Threads.BOTH)
     if step.number in env.state.decided:  # interrupted while it replicated by position
-        await use_gtid(on_replica, env)
+        await resume_gtid(on_replica, env)
+    master = await env.sessions.on(step.instance)
     if await master.is_read_only() or not await _is_stuck(env, master):
+        return
+    if step.source != NO_KEY and await reconnect_if_ahead(on_replica, env):
         return
     if master.dialect.mariadb and await _can_reconnect(on_replica, env):
         await env.decide(step, "by position")
         try:
             await use_position(on_replica, env)
-            await wait_receiving(on_replica, env, await env.sessions.on(step.source))
+            await _wait_reconnected(on_replica, env)
         finally:
-            await use_gtid(on_replica, env)
-        await wait_receiving(on_replica, env, await env.sessions.on(step.source))
+            await resume_gtid(on_replica, env)
+        await _wait_reconnected(on_replica, env)
     else:
         what = "QUERY CACHE" if master.dialect.mariadb else "OPTIMIZER_COSTS"
         await master.act(f"FLUSH {what}", step=str(step.number))
@@ -82,12 +86,17 @@ async def acknowledge_received(step: Step, env: Environment) -> None:
         remark(f"waiting commits are not released: {error.reason}")
         return
     try:
-        await wait_receiving(step, env, replica)
+        await _wait_reconnected(step, env)
         await asyncio.sleep(_DUMP_START_SECONDS)
     finally:
         await _check_applier(step, env, replica)  # if this fails, the step is planned again
         await resume_gtid(step, env)
-    await wait_receiving(step, env, replica)
+    await _wait_reconnected(step, env)
+
+
+async def _wait_reconnected(step: Step, env: Environment) -> None:
+    async with expecting_reconnect(step, env):
+        await wait_receiving(step, env, await env.sessions.on(step.instance))
 
 
 async def _check_applier(step: Step, env: Environment, replica: FencedSession) -> None:

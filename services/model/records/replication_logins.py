@@ -97,3 +97,5 @@ class LoginTest:
     failure: str = ""
     fix: str = ""
     untested: tuple[str, ...] = ()
+    passwordless: tuple[str, ...] = ()
+    """The users that have logged in without a password."""

@@ -46,6 +46,7 @@ _REGISTERED = (
     "declined_repair",
     "unreceived_seconds",
     "is_half_rewound",
+    "has_failed_reconnect",
     "is_retired",
     "is_unrouted",
     "needs_accept_loss",

@@ -10,6 +10,7 @@ from services.model.durability_policy import is_remote
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.lossless import too_few_acks_warning, why_not_lossless
+from services.model.receiver_restarts import is_user_unstored, lacks_stored_login, unstored_login_advice
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.rejoin_state import has_unreadable_relay_log, rebuild_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
@@ -86,7 +87,11 @@ def plan_followers(
         repointed=tuple(repointed), left=tuple(left), lost=add_downstream_replicas(lost, frozen.below)
     )
     own = [
-        replica for replica in frozen.below if replica.master_key == chosen.key and replica.key not in lost
+        replica
+        for replica in frozen.below
+        if replica.master_key == chosen.key
+        and replica.key not in lost
+        and (replica.semi_sync_replica_status or not lacks_stored_login(replica, failed))
     ]
     was_protected = has_lossless_settings(failed) or failed.durability.protection in (
         Protection.PROTECTED,
@@ -116,7 +121,8 @@ def _inherit_setup(
 ) -> Followers:
     """Give the new master the failed master's semi-sync settings, and choose its semi-sync replicas."""
     wait_count = max(1, failed.semi_sync_master_wait_count)
-    able = _semi_sync_candidates([*(replica.instance for replica in followers.repointed), *own])
+    moved = [replica.instance for replica in followers.repointed if not is_user_unstored(replica.instance)]
+    able = _semi_sync_candidates([*moved, *own])
     # Surviving replicas that are left behind only because of the choice of successor must not block commits.
     left = [replica for replica in followers.left if acknowledges(replica.instance)]
     if 0 < len(able) < wait_count <= len(able) + len(left):
@@ -233,6 +239,8 @@ def _why_incompatible(
     follower: Candidate, chosen: Candidate, failed: Instance, policy: PromotionPolicy
 ) -> str:
     """Return why a re-pointed replica cannot be expected to apply the new master's transactions, or ""."""
+    if is_user_unstored(follower.instance):
+        return unstored_login_advice(follower.instance)
     if chosen.instance.has_replication_filters:
         return f"{chosen.key} has replication filters, so their data may differ"
     any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)

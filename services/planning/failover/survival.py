@@ -16,6 +16,7 @@ from services.model.durability_policy import (
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.lossless import why_not_lossless
+from services.model.poll_timeouts import is_stalled
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import is_receiving
@@ -51,11 +52,11 @@ def predict_outages(
     failover: FailoverPlan | Refusal | None,
 ) -> tuple[OutagePrediction, ...]:
     """Predict each outage, the master's first. ``failover`` is the rehearsal, or None without replicas."""
-    if master.is_group_member or not master.is_last_check_valid:
+    if master.is_group_member or not (master.is_last_check_valid or is_stalled(master)):
         return ()
     commits, zones = _CommitPredictor(master, cluster, policy), defaultdict[str, set[InstanceKey]](set)
     results = [replace(_predict_failover(master, failover, policy), lost=str(master.key))]
-    for server in cluster:
+    for server in cluster if master.is_last_check_valid else ():
         if server.is_last_check_valid and server.data_center:
             zones[server.data_center].add(server.key)
         if server.is_last_check_valid and server.key != master.key:

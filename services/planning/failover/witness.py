@@ -5,6 +5,7 @@ cannot tell it from an idle master. A single replica that fails to reconnect may
 own, so every replica is a witness. These replicas are observed, but not restarted:
 
 - a MariaDB replica whose SQL thread is stopped, because the restart would discard its relay log;
+- a replica that does not store its login, because it could not reconnect even to a master that is up;
 - a required semi-sync replica of a master that has no semi-sync timeout, but falls back to asynchronous
   replication as soon as too few replicas are connected.
 """
@@ -16,6 +17,7 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.receiver_restarts import lacks_stored_login
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import promotion_rule_rank
 from services.planning.failover.frozen_cluster import acknowledges
@@ -45,6 +47,8 @@ def choose_witnesses(master: Instance, replicas: Sequence[Instance]) -> tuple[Wi
         obstacle = ""
         if replica.is_mariadb and replica.applier_state is not ThreadState.RUNNING:
             obstacle = "its SQL thread is stopped, so a restart would discard its relay log"
+        elif lacks_stored_login(replica, master):
+            obstacle = "its login is not stored, so a restart would stop its replication"
         elif acknowledges(replica) and _needs_connected_replicas(master):
             spare -= 1
             if spare < 0:

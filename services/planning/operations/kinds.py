@@ -13,7 +13,7 @@ from services.planning.operations.move_checks import Servers
 from services.planning.operations.moves import MOVES, MoveRequest, plan_move
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.operations.retirement import RETIRE, plan_retirement
-from services.planning.operations.review import review_plan
+from services.planning.operations.review import review_logins, review_plan
 from services.planning.operations.takeover import plan_takeover
 from services.planning.plan import PLAN_CHANGED, Plan, Refusal
 from services.planning.rejoin.rebuild import REBUILD
@@ -238,6 +238,9 @@ def plan_operation(
     if kind.is_reviewed:
         may_block = kind.may_block_commits or request.force
         plan = review_plan(plan, instances, policy.control.deposed, may_block=may_block)
+    if isinstance(plan, Plan):
+        is_insisted = kind.may_block_commits or kind.is_forced_takeover or request.force
+        plan = review_logins(plan, instances, is_insisted=is_insisted)
     if isinstance(plan, Refusal):
         return plan
     if request.plan and plan.id != request.plan:

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from services.model.advice import Advice, joined
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.receiver_restarts import is_user_unstored, lacks_stored_login, unstored_login_advice
 from services.planning.plan import Plan, Refusal, Step, stages_of
 from services.planning.rollback import plan_rollback
 from services.planning.semi_sync.blocking_check import first_shortage, shortages_after
 from services.planning.step_kinds import MOVING, StepKind
 from services.planning.step_options import NO_OPTIONS
 
-__all__ = ["review_plan"]
+__all__ = ["review_logins", "review_plan"]
 
 _RECONNECTING_KINDS = MOVING | {
     StepKind.START_REPLICATION,
@@ -23,6 +25,12 @@ _RECONNECTING_KINDS = MOVING | {
     StepKind.USE_GTID,
     StepKind.USE_POSITION,
 }
+_FORGETTING_KINDS = (_RECONNECTING_KINDS - {StepKind.START_REPLICATION, StepKind.SET_ACCOUNT}) | {
+    StepKind.REPOINT,
+    StepKind.STOP_REPLICATION,
+    StepKind.REFETCH_RELAY_LOG,
+}
+"""The steps after which an IO thread needs its stored login."""
 _FORCE_HINT = "or override with --force (?force=true)"
 
 
@@ -59,6 +67,23 @@ def review_plan(
         notes=(*filter(None, [warning]), *plan.notes, *_thread_notes(plan, cluster)),
         warning=warning,
     )
+
+
+def review_logins(plan: Plan, cluster: Sequence[Instance], *, is_insisted: bool) -> Plan | Refusal:
+    """Refuse a plan that would make an IO thread forget its login, or warn if that is asked for or unsure."""
+    stopped = {step.instance for step in plan.steps if step.kind in _FORGETTING_KINDS}
+    master = next((server for server in cluster if server.login_test is not None), None)
+    for server in cluster:
+        is_started = server.key in stopped and server.receiver_state is not ThreadState.STOPPED
+        if is_started and lacks_stored_login(server, master):
+            advice = unstored_login_advice(server)
+            text = Advice(
+                f"{advice.cause}, so it cannot reconnect once its IO thread has stopped", advice.fix
+            )
+            if is_user_unstored(server) and not is_insisted:
+                return Refusal.because(text)
+            plan = replace(plan, notes=(text, *plan.notes), warning=joined((plan.warning, text)))
+    return plan
 
 
 def _reconnects(step: Step, replica: Instance) -> bool:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance
+from services.model.receiver_restarts import lacks_stored_login
 from services.model.records.durability_record import DurabilityRecord
 from services.planning.failover.frozen_cluster import acknowledges, is_receiving
 from services.planning.operations.control_subject import step
@@ -80,7 +81,7 @@ def pending_releases(master: Instance, servers: Sequence[Instance]) -> Iterator[
     for replica in servers:
         is_due = replica.key in record.releasing and replica.master_key == master.key
         is_ready = replica.replication_running and (replica.seconds_behind_master or 0) <= 1
-        if is_due and is_ready and not replica.maintenance:
+        if is_due and is_ready and not (replica.maintenance or lacks_stored_login(replica, master)):
             what = "reconnect by position, which acknowledges what it has received, and return to GTID"
             rest = tuple(key for key in record.releasing if key != replica.key)
             yield (

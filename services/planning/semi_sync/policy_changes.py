@@ -23,6 +23,7 @@ from services.model.durability_policy import (
 )
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.receiver_restarts import may_restart_receiver
 from services.model.records.cluster_record import Role
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
@@ -178,7 +179,9 @@ class _PolicyPlanner:
     def _reconnect(self) -> Iterator[Plan]:
         """Yield plans to reconnect replicas, which by default retry a restarted master once a minute."""
         for peer in self._now.changeable:
-            if awaits_reconnect(peer, self._master, is_paused=self._now.is_paused):
+            if awaits_reconnect(peer, self._master, is_paused=self._now.is_paused) and self._now.may_restart(
+                peer
+            ):
                 yield self._plan(Transition.RECONNECT, reconnect_step(peer))
 
     def _add_replicas(self) -> Iterator[Plan]:
@@ -220,6 +223,8 @@ class _PolicyPlanner:
         for peer in self._now.changeable:
             is_direct, io_runs = (peer.master_key == master.key, peer.receiver_state is ThreadState.RUNNING)
             if peer.master_key in writers:
+                continue
+            if not may_restart_receiver(peer, master, self._cluster, restores_commits=False):
                 continue
             if peer.key in wanted or not acknowledges(peer) or not io_runs or not master.semi_sync_available:
                 continue

@@ -14,6 +14,7 @@ from services.model.durability_policy import (
     is_unprotected,
 )
 from services.model.instance import CheckOutcome, Instance
+from services.model.receiver_restarts import may_restart_receiver
 from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.server_runs import is_same_run
@@ -133,7 +134,14 @@ class Situation:
 
     def may_join(self, replica: Instance) -> bool:
         is_paused = self.is_paused or is_excluded_from_automation(replica)
-        return not replica.maintenance and (not is_paused or self._lost_setting_on_restart(replica))
+        if replica.maintenance or (is_paused and not self._lost_setting_on_restart(replica)):
+            return False
+        return replica.semi_sync_replica_status or self.may_restart(replica)
+
+    def may_restart(self, replica: Instance) -> bool:
+        """Return whether the replica's IO thread may be restarted."""
+        is_urgent = self.is_blocked or self.has_rebooted
+        return may_restart_receiver(replica, self._master, self._cluster, restores_commits=is_urgent)
 
     def may_unblock(self, server: Instance) -> bool:
         """Return whether its source side may be disabled. In a pause, only a restart's effect is undone."""

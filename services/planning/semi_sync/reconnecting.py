@@ -9,6 +9,7 @@ from services.cluster_record.write_gate import WriteReason, write_gate
 from services.model.channel import NETWORK_ERRNOS
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance, ThreadState
+from services.model.receiver_restarts import lacks_stored_login
 from services.planning.operations.control_subject import step
 from services.planning.plan import Plan, Step, StepList
 from services.planning.semi_sync.transitions import Transition
@@ -47,6 +48,7 @@ def reconnect_before_repair(master: Instance, cluster: Sequence[Instance]) -> It
             for replica in cluster
             if replica.is_last_check_valid
             and not is_excluded_from_automation(replica)
+            and not lacks_stored_login(replica, master)
             and awaits_reconnect(replica, master, is_paused=True)  # a stopped one may be a DBA's doing
         ]
     )

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from services.model.instance import Instance
+from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
 from services.planning.setup import costs
 from services.planning.setup.boot import boot_risks, truncates_by_semi_sync
@@ -361,4 +362,7 @@ def _cost_of(server: ServerSetup, wanted: Mapping[str, str]) -> str:
 def _acknowledge(replica: ServerSetup) -> list[SetupStep]:
     reconnect = [f"{verb} {replica.replica_word} IO_THREAD" for verb in ("STOP", "START")]
     enable = f"SET GLOBAL {replica.replica_names.replica_enabled} = ON"
-    return replica.sql("acknowledge the master's commits", [enable, *reconnect], costs.ACKNOWLEDGING)
+    steps = replica.sql("acknowledge the master's commits", [enable, *reconnect], costs.ACKNOWLEDGING)
+    if lacks_stored_login(replica.instance, None):  # the restart would stop replication
+        return [SetupStep(Action.MANUAL, str(unstored_login_advice(replica.instance).fix)), *steps]
+    return steps

@@ -12,6 +12,7 @@ from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.errors import ChangeRefusedError
+from services.changes.failed_reconnects import with_failed_reconnects
 from services.changes.operation_run import OperationRun
 from services.changes.reasons import NoRecoveryReason
 from services.changes.results import ChangeResult
@@ -88,6 +89,7 @@ class RepairChange(RecoveryChange):
         await self._poll()
 
     async def execute(self, run: ChangeRun) -> Conclusion:
+        self.view = await with_failed_reconnects(self.context.runner.store, self.view)
         plan = partial(plan_repair, self.finding, run.settings, self._deposed)
         result = await run_rounds(
             run.env, self._repair, plan, self.view, poll=self._poll, stop_reason=run.lock.stop_reason

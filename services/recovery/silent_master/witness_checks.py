@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from services.changes.cluster_states import ClusterStates, State
+from services.changes.failed_reconnects import tag_failed_reconnect
 from services.changes.failover.witness_receiver import (
     Report,
     WitnessVerdict,
@@ -103,6 +104,8 @@ class Witnesses:
                     left = note_attempt(key, times_out_at) - _OVERLAP_SECONDS
                     later = await watch(session, left, was_restarted=True)
                     report = later if later.found is WitnessVerdict.ALIVE else report
+                if report.is_refused:
+                    await tag_failed_reconnect(self._store, key)
                 return replace(report, was_restarted=True)
         except _ERRORS as error:
             return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {error}")

@@ -28,6 +28,9 @@ class MemoryCluster:
     def record_write_state(self, server, *, is_writable):
         return
 
+    async def record_failed_reconnect(self, replica):
+        return
+
     async def is_master(self, server):
         return self.knows_master and any(new == server for _, new in self.promotions)
 

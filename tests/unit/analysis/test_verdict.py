@@ -11,11 +11,20 @@ from services.analysis import analyze
 from services.analysis.catalog import CATALOG, Severity, severity_of
 from services.analysis.families import families_of
 from services.model.instance import CheckOutcome, Observation, ThreadState
+from services.model.keys import InstanceKey
 from services.model.quoted_statements import without_passwords
-from services.model.records.cluster_record import NO_CLUSTER_RECORD
+from services.model.records.cluster_record import (
+    NO_CLUSTER_RECORD,
+    ClusterRecord,
+    Member,
+    MemberState,
+    Role,
+    WriteState,
+)
 from services.model.records.recoveries import OPERATION, AnalysisEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.reported_replica import ReportedReplica
+from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.node import finding_log
 from services.node.verdicts import remedy_checker, running_changes, verdict_of
@@ -302,3 +311,42 @@ def test_a_server_that_is_being_added_raises_nothing_until_its_rebuild_fails():
     elsewhere = replace(rebuild, analysis_entry=replace(rebuild.analysis_entry, cluster_id="other/1"))
     assert not verdict(copying, recoveries=(elsewhere,))
     assert codes(verdict(copying)) == [(Code.LOST_REPLICA, M)]
+
+
+TIMEOUTS = pytest.mark.parametrize(
+    "outcome", [CheckOutcome.FAILED, CheckOutcome.STALLED, CheckOutcome.SILENT]
+)
+
+
+@TIMEOUTS
+def test_the_findings_of_a_replica_outlast_a_poll_that_times_out(outcome):
+    broken = {**DUPLICATE, "has_skipped_transaction": True}
+    before = codes(verdict(*trio(**broken)))
+    after = verdict(*trio(**broken, last_check_outcome=outcome))
+    assert {(Code.REPLICA_FAILED, R2), (Code.REPLICA_DIFFERS, R2)} <= set(before) <= set(codes(after))
+    (down,) = (finding for finding in after if finding.code is Code.REPLICA_DOWN)
+    assert "start it" not in down.remedy
+
+
+@TIMEOUTS
+def test_a_master_that_has_lost_data_is_still_reported_when_its_poll_times_out(outcome):
+    members = (Member(key=M, role=Role.MASTER), Member(key=R2, state=MemberState.DIVERGED))
+    lost = {"cluster_record": ClusterRecord(master=M, members=members, writes=WriteState.WRITABLE)}
+    assert (Code.MASTER_LOST_DATA, M) in codes(verdict(*trio(lost | {"last_check_outcome": outcome})))
+
+
+def test_a_replica_that_a_failover_has_detached_has_one_finding():
+    members = (Member(key=M, role=Role.MASTER), Member(key=R1), Member(key=R2))
+    top = {"cluster_record": ClusterRecord(master=M, members=members, writes=WriteState.WRITABLE)}
+    lost = {"is_downtimed": True, "downtime_reason": LOST_IN_RECOVERY, "receiver_state": ThreadState.OTHER}
+    detached = replica(R2, InstanceKey("//old", 3306), **lost)
+    (finding,) = (found for found in verdict(*trio(top)[:2], detached) if found.server == R2)
+    assert finding.code is Code.LOST_REPLICA and f"`orchestray -c rejoin -i {R2}`" in finding.remedy
+
+
+def test_held_back_restarts_are_reported_even_while_the_replica_is_downtimed():
+    failed = {"has_failed_reconnect": True, "receiver_state": ThreadState.OTHER, "last_io_errno": 1045}
+    (finding,) = verdict(*trio(**failed, **DOWNTIME))
+    assert finding.code is Code.RESTARTS_HELD_BACK
+    assert f"`orchestray -c untag -i {R2} -t did-not-reconnect`" in finding.remedy
+    assert not verdict(*trio(has_failed_reconnect=True))

@@ -171,7 +171,7 @@ def recorded_results(server: str) -> dict[Topic, list[dict[str, Any]]]:
         Topic.APPLIERS: [{"Channel_Name": "west"}],
         Topic.SOURCES: [
             {
-                "Channel_Name": "west", "has_account": 1,
+                "Channel_Name": "west", "user": "repl", "has_password": 1,
                 "Source_TLS_Ciphersuites": "TLS_AES_128_GCM_SHA256" if new_names else None,
             }
         ],

@@ -91,6 +91,8 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "gtid_purged": MYSQL,
     "binlog_row_image": EVERYWHERE,
     "replication_credentials_available": MYSQL,
+    "stored_user": MYSQL,
+    "has_stored_password": MYSQL,
     "gtid_binlog_state": MARIADB,
     "gtid_slave_pos": MARIADB,
     "gtid_binlog_start": MARIADB,
