@@ -51,7 +51,8 @@ class Executor:
 
     def __init__(self, env: Environment) -> None:
         self._env = env
-        self._postponed: list[tuple[Step, str]] = []
+        self.disconnected: list[tuple[Step, str]] = []
+        """The optional steps of the last ``run`` that failed for want of a connection, with the reasons."""
         self._outcomes: list[JournalEntry] = []
         self.failures: dict[InstanceKey, str] = {}
         """The reason for each server whose optional step failed in the last ``run``, even if that raised."""
@@ -61,11 +62,11 @@ class Executor:
 
         Raises StepFailedError, LeaseEndedError or a journal error, in which case later stages are not run.
         """
-        self.failures, self._postponed = {}, []
+        self.failures, self.disconnected = {}, []
         for stage in stages_of(steps):
             await self._run_stage(stage)
-        for step, reason in tuple(self._postponed):
-            if self.failures.get(step.instance) == reason:
+        for step, reason in tuple(self.disconnected):
+            if step.kind in _RETRIED_AT_THE_END and self.failures.get(step.instance) == reason:
                 del self.failures[step.instance]
                 await self._run_stage([step])
         return self.failures
@@ -94,8 +95,8 @@ class Executor:
                 fatal = fatal or self._as_step_failure(step, result)
             else:
                 self.failures[step.instance] = _error_text(step, result)
-                if step.kind in _RETRIED_AT_THE_END and isinstance(result, (ConnectError, LostError)):
-                    self._postponed.append((step, self.failures[step.instance]))
+                if isinstance(result, (ConnectError, LostError)):
+                    self.disconnected.append((step, self.failures[step.instance]))
         if fatal is not None:
             await self.flush()
             raise fatal

@@ -16,7 +16,7 @@ from dataclasses import replace
 from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
 from services.changes.failover.interrupted_promotion import promoted_candidate
-from services.changes.failover.lost_replicas import SecondLook, detach_lost, move_late_replicas
+from services.changes.failover.lost_replicas import SecondLook, detach_lost, look_again
 from services.changes.failover.replica_reads import (
     describe_blocked_replicas,
     externally_moved_replicas,
@@ -101,6 +101,8 @@ class DeadMasterRecovery(Supervisor):
         self._announce = announce
         self._executor = Executor(self._env)
         self._touched: list[Step] = []
+        self._cut_short: list[Step] = []
+        """The steps that could not re-point a replica only because its connection failed."""
         self._frozen = FrozenCluster(
             cluster_id=cluster_id, failed=Instance(key=failed), reachable=(), unreachable=()
         )
@@ -403,6 +405,8 @@ class DeadMasterRecovery(Supervisor):
         finally:
             completing.cancel()
         await self._executor.flush()
+        failed = (step for step, _ in self._executor.disconnected if step.kind is StepKind.REPOINT)
+        self._cut_short = [step for step in failed if step.instance not in lost]
         for key, reason in self._executor.failures.items():
             if key == successor:
                 errors.append(f"{key}: {reason}")
@@ -431,10 +435,8 @@ class DeadMasterRecovery(Supervisor):
         late = [replica for replica in frozen.unreachable if replica.key in lost.keys() - silent]
         # The substitutes' steps continue the plan's numbers.
         first, look = max(step.number for step in promotion.steps) + 1000, SecondLook()
-        if late and outcome.verified:
-            looking = asyncio.ensure_future(
-                move_late_replicas(self._env, self._executor, promotion, late, first)
-            )
+        if (late or self._cut_short) and outcome.verified:
+            looking = asyncio.ensure_future(look_again(self._env, promotion, late, self._cut_short, first))
             try:
                 await asyncio.wait({looking}, timeout=_SECOND_LOOK_SECONDS)
                 if not looking.done() and self._announce is not None:

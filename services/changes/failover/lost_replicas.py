@@ -17,7 +17,7 @@ from services.planning.failover.late_followers import Promotion, plan_late_follo
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["SecondLook", "detach_lost", "move_late_replicas"]
+__all__ = ["SecondLook", "detach_lost", "look_again"]
 
 
 @dataclass(slots=True)
@@ -29,13 +29,30 @@ class SecondLook:
     acknowledging: set[InstanceKey] = field(default_factory=set)
 
 
-async def move_late_replicas(
-    env: Environment, executor: Executor, promotion: Promotion, late: Sequence[Instance], first_step: int
+async def look_again(
+    env: Environment,
+    promotion: Promotion,
+    late: Sequence[Instance],
+    repoints: Sequence[Step],
+    first_step: int,
 ) -> SecondLook:
-    """Read replicas once more, and point those that can follow to the new master.
+    """Judge the replicas that were unreachable, and repeat the ``repoints`` that lost their connection.
 
     The steps are not journalled as a plan: a resumed failover judges the replicas again.
     """
+    executor = Executor(env)
+    look = await _move_late_replicas(env, executor, promotion, late, first_step)
+    failures = await executor.run(repoints)
+    await executor.flush()
+    look.unjudged.update(step.instance for step, _ in executor.disconnected)
+    look.verdicts |= {step.instance: failures.get(step.instance, "") for step in repoints}
+    look.acknowledging |= {step.instance for step in repoints if step.semi_sync_replica} - failures.keys()
+    return look
+
+
+async def _move_late_replicas(
+    env: Environment, executor: Executor, promotion: Promotion, late: Sequence[Instance], first_step: int
+) -> SecondLook:
     look, frozen, successor = SecondLook(), promotion.frozen, promotion.successor
     waiting = []
 
@@ -59,7 +76,7 @@ async def move_late_replicas(
     look.unjudged.update(replica.key for replica in stopped.unreachable)
     plan = plan_late_followers(promotion, stopped.reachable, first_step + len(freeze) + 1)
     failures = await executor.run(plan.steps)
-    await executor.flush()
+    look.unjudged.update(step.instance for step, _ in executor.disconnected)
     look.verdicts |= {key: why or failures.get(key, "") for key, why in plan.verdicts.items()}
     look.acknowledging = {step.instance for step in plan.steps if step.semi_sync_replica} - failures.keys()
     return look

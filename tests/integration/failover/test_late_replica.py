@@ -22,7 +22,7 @@ pytestmark = pytest.mark.long
 
 @asynccontextmanager
 async def dead_master_and_late_replica(harness, connections=1):
-    """Kill the master, and yield the key of a relay to the last replica that delays so many connections."""
+    """Kill the master, and yield a relay to the last replica that delays so many connections."""
     await harness.poll_all()
     harness.master.kill()
     late = harness.replicas[-1]
@@ -30,7 +30,7 @@ async def dead_master_and_late_replica(harness, connections=1):
         harness.seen[relay.key] = replace(harness.seen.pop(late.key), key=relay.key)
         for _ in range(connections):
             relay.delay_next(60)
-        yield relay.key
+        yield relay
 
 
 def source_host(server):
@@ -54,6 +54,24 @@ async def test_it_is_moved_after_the_promotion_instead_of_being_detached(make_ea
     assert kinds.index(StepKind.MAKE_WRITABLE.value) < kinds.index(StepKind.REPOINT.value)
 
 
+async def test_a_repoint_whose_connection_times_out_is_repeated(make_each_topology):
+    harness = written_harness(make_each_topology(replicas=2, semi_sync=None))
+    late, user = harness.replicas[-1], harness.topology.accounts.orchestray.user
+    async with dead_master_and_late_replica(harness, connections=0) as relay:
+
+        async def disconnect():
+            relay.delay_next(60)
+            late.execute(
+                *(f"KILL {row['Id']}" for row in late.query("SHOW PROCESSLIST") if row["User"] == user)
+            )
+
+        harness.journal.at(StepKind.REPOINT, JournalPhase.INTENT, disconnect)
+        outcome = await harness.recover(PromotionPolicy(designated=harness.replicas[0].key))
+    harness.assert_sound(outcome, rows=[1])
+    repoints = [entry.phase for entry in harness.journal.entries if entry.kind == StepKind.REPOINT.value]
+    assert JournalPhase.FAILED in repoints
+
+
 async def test_it_is_detached_if_it_has_what_the_new_master_lacks(make_each_topology):
     harness = written_harness(make_each_topology(replicas=2, semi_sync=None))
     late = harness.replicas[-1]
@@ -61,17 +79,17 @@ async def test_it_is_detached_if_it_has_what_the_new_master_lacks(make_each_topo
     harness.replicate_only_to(late)
     harness.write(2)
     wait_until(lambda: harness.rows(late) == {1, 2})
-    async with dead_master_and_late_replica(harness) as key:
+    async with dead_master_and_late_replica(harness) as relay:
         outcome = await harness.recover(PromotionPolicy(forced=True))
-    assert "it has executed" in outcome.failures[key]
+    assert "it has executed" in outcome.failures[relay.key]
     assert source_host(late).startswith("//")
 
 
 async def test_it_is_not_detached_without_having_been_judged(make_mariadb_topology):
     harness = written_harness(make_mariadb_topology(replicas=2, semi_sync=None))
-    async with dead_master_and_late_replica(harness, connections=2) as key:
+    async with dead_master_and_late_replica(harness, connections=2) as relay:
         outcome = await harness.recover()
-    assert set(outcome.failures) == {key}
+    assert set(outcome.failures) == {relay.key}
     assert not source_host(harness.replicas[-1]).startswith("//")
 
 
@@ -97,15 +115,15 @@ async def test_under_a_policy_it_is_recorded_before_it_acknowledges(make_each_to
         stored.append((record, replicates_from(late, harness.server(master))))
 
     monkeypatch.setattr(MemoryCluster, "store_durability", store_durability, raising=False)
-    async with dead_master_and_late_replica(harness) as key:
-        keys = (harness.replicas[0].key, harness.replicas[1].key, key)
+    async with dead_master_and_late_replica(harness) as relay:
+        keys = (harness.replicas[0].key, harness.replicas[1].key, relay.key)
         harness.register(
             harness.master, durability=DurabilityRecord(protection=Protection.PROTECTED, replicas=keys)
         )
         policy = PromotionPolicy(durability=DurabilityPolicy(name="lossless"), forced=True)
         outcome = await harness.recover(policy)
     promoted = harness.assert_sound(outcome, rows=[1])
-    assert [(key in record.replicas, follows) for record, follows in stored] == [
+    assert [(relay.key in record.replicas, follows) for record, follows in stored] == [
         (False, False),
         (True, False),
     ]
