@@ -311,7 +311,7 @@ _ROWS = (
     (
         _Code.RESTARTS_HELD_BACK, _FAILOVER,
         "A replica did not reconnect after orchestray restarted its IO thread, so optional restarts wait.",
-        "Repair or retire that replica, or remove its tag `did-not-reconnect`.",
+        "Repair or retire that replica, or run the `untag` command that the finding names.",
     ),
     (
         _Code.NO_SUCCESSOR, _FAILOVER, "If the master died, no usable replica could be promoted.",
