@@ -43,6 +43,7 @@ from services.node.health_warnings import collect_warnings
 from services.node.leader_handover import LeaderHandover
 from services.node.log_copies import LogForwarder
 from services.node.login_checks import LoginChecks
+from services.node.memory_losses import MemoryLosses
 from services.node.readiness_tests import ReadinessTests
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
@@ -85,6 +86,7 @@ class RunningTopology:
         self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
         self._receivers = SilentReceivers()
+        self._memory_losses = MemoryLosses()
         self._leader = LeaderClient()
         self.handover = LeaderHandover(periodic.spawn, self.event, self._send_to_leader)
         self._finding_hooks = FindingWebhooks(
@@ -151,6 +153,7 @@ class RunningTopology:
         every(4.0, self._check_logins)
         every(1.0, self._test_readiness)
         every(2.0, self._compare_positions)
+        every(2.0, self._examine_memory_tables)
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
         every(60.0, partial(servers.take_snapshots, PeriodicSnapshots(time.monotonic())))
@@ -340,6 +343,10 @@ class RunningTopology:
 
     async def _compare_positions(self) -> None:
         self._receivers.update(self.servers.inventory)
+
+    async def _examine_memory_tables(self) -> None:
+        await self.servers.inventory.pace.make_way()
+        await self._memory_losses.update(self.servers.inventory, login(self.settings))
 
     async def _follow_credentials_files(self) -> None:
         """Apply changed credentials files. Other edits of the configuration still wait for a reload."""

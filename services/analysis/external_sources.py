@@ -11,11 +11,17 @@ from services.analysis.policy import AnalysisPolicy
 from services.model.advice import NO_ADVICE, Advice, Command, merged
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.records.cluster_record import ClusterKind
+from services.model.tags import MISSING_CHANNEL
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.planning.external_sources import source_names, why_filters_would_return, why_not_movable
 
-__all__ = ["external_channel_warning", "filter_advice", "undeclared_source_warning"]
+__all__ = [
+    "external_channel_warning",
+    "filter_advice",
+    "missing_channel_warning",
+    "undeclared_source_warning",
+]
 
 
 def filter_advice(server: Instance) -> str:
@@ -44,6 +50,22 @@ def undeclared_source_warning(facts: Facts, topology: Topology) -> Advice:
         f"{server.key} replicates from {server.master_key}, which is not monitored, so no replica "
         "would be promoted if it died",
         filter_advice(server),
+    )
+
+
+def missing_channel_warning(server: Instance, master: Instance) -> Advice:
+    """Warn about channels that a server's promotion could not create, until the current master has them."""
+    if not server.missing_sources:
+        return NO_ADVICE
+    present = {str(channel.source) for channel in master.external_channels}
+    if not (missing := [name for name in server.missing_sources.split(",") if name not in present]):
+        return NO_ADVICE
+    return Advice(
+        f"{master.key} does not replicate from the external source {', '.join(missing)}, because the "
+        f"channel could not be created when {server.key} was promoted",
+        "once no backup runs there, follow the error of that promotion in `orchestray explain`; afterwards, "
+        "or if the channel is no longer needed, run ",
+        Command("untag", server.key, f"--tag {MISSING_CHANNEL}"),
     )
 
 

@@ -11,6 +11,7 @@ from services.model.abilities import Feature
 from services.model.advice import Command, Prose, joined
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.topology.tree import Topology
 from services.planning.failover.rehearsal import rehearse
 from services.planning.operations.kinds import OPERATION_KINDS, plan_operation
@@ -75,7 +76,8 @@ class RemedyChecker:
             if isinstance(plan, Refusal):
                 return joined((plan.reason, plan.way))
         else:
-            needs_master = name in (REJOIN, RETIRE) or (key in deposed and name.startswith("gtid-errant"))
+            is_about_errant = name.startswith("gtid-errant") or name == RECONCILE_MEMORY_TABLES
+            needs_master = name in (REJOIN, RETIRE) or (key in deposed and is_about_errant)
             request = OperationRequest(
                 name=name, key=key, other=master if needs_master else other, force=is_forced
             )

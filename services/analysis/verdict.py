@@ -12,9 +12,11 @@ from dataclasses import dataclass, replace
 
 from services.analysis.catalog import CATALOG, Consequence, Severity
 from services.analysis.codes import AnalysisCode, RecoveryKind
+from services.analysis.external_sources import missing_channel_warning
 from services.analysis.families import Family, is_newcomer
 from services.analysis.finding import Finding, finding_of
 from services.analysis.master_findings import detached_findings, semi_sync_findings, writer_findings
+from services.analysis.memory_findings import with_memory_tables
 from services.analysis.outlook_findings import NO_PROSPECT, Prospect, held_back_findings, successor_findings
 from services.analysis.pending_automation import is_witness_test_due, with_policy_state
 from services.analysis.planned_work import NO_WORK, PlannedWork
@@ -114,6 +116,8 @@ def judge(
     if is_newcomer(servers):  # no application expects it to take writes
         found = [finding for finding in found if finding.severity is not Severity.CRITICAL]
     kept = _without_redundant(found, master, servers)
+    if master is not None:
+        kept = list(with_memory_tables(kept, master, topology))
     if policy.rejoins(family.cluster.name, family.cluster.alias):
         kept = [with_policy_state(finding, family, topology, may_act=work.is_automatic) for finding in kept]
     return Verdict(tuple(work.unexplained(kept, master, servers)))
@@ -187,6 +191,8 @@ def _server_findings(
     for server in servers:
         if server.exposures:
             yield exposure_finding(server)
+        if master is not None and (missing := missing_channel_warning(server, master)):
+            yield finding_of(_Code.EXTERNAL_SOURCE, server.key, missing, label="lacks its external channel")
         if server.last_check_outcome is CheckOutcome.UNKNOWN or policy.ignores_problems(server.key):
             continue
         if not server.is_last_check_valid:

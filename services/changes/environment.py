@@ -109,6 +109,10 @@ class ClusterStore(Protocol):
         """Run the write gate on fresh polls, for a rollback or a resumed step. Return its refusal, or ""."""
         ...
 
+    async def record_missing_channels(self, master: InstanceKey, sources: Sequence[InstanceKey]) -> None:
+        """Record the external sources to which a new master has no channel, which may be none."""
+        ...
+
     async def store_durability(self, master: InstanceKey, record: DurabilityRecord) -> None: ...
 
 

@@ -15,6 +15,7 @@ from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, Bin
 from services.model.external_channel import ExternalChannel
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.master_settings import SettingValues
+from services.model.memory_tables import MemoryLoss
 from services.model.records.cluster_record import NO_CLUSTER_RECORD, ClusterKind, ClusterRecord, WriteState
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
@@ -280,6 +281,8 @@ class Instance(Value, frozen=True, kw_only=True):
     is_half_rewound: bool = False  # tagged INCOMPLETE_REWIND
     has_skipped_transaction: bool = False  # tagged SKIPPED_TRANSACTION
     unverified_tables: str = ""  # the value of the tag UNVERIFIED_TABLES
+    missing_sources: str = ""  # the value of the tag MISSING_CHANNEL
+    memory_loss: MemoryLoss | None = None
     login_test: LoginTest | None = None  # only on a master
     declined_repair: str = ""  # why RejoinPolicy has left it alone
     unreceived_seconds: int = 0  # how long its IO thread has received nothing although its source is ahead

@@ -53,6 +53,8 @@ class CurrentRegistrations:
     """Servers that have skipped a transaction."""
     unverified: Mapping[InstanceKey, str] = field(default_factory=dict)
     """The names of the tables that a crash may have changed, by server."""
+    missing_sources: Mapping[InstanceKey, str] = field(default_factory=dict)
+    """The external sources to which a promotion could not create channels, by promoted server."""
     exposures: tuple[Exposure, ...] = ()
     login_tests: Mapping[str, LoginTest] = field(default_factory=dict)
     """The results by cluster id."""
@@ -90,9 +92,10 @@ class CurrentRegistrations:
         keys |= (failed_reconnects := set(map(resolve, self.failed_reconnects)))
         keys |= self.backends | differing | half_rewound | retired | self.unrouted
         unverified = {resolve(key): tables or "unknown" for key, tables in self.unverified.items()}
+        missing = {resolve(key): sources for key, sources in self.missing_sources.items()}
         exposures = self._exposures_by_server(inventory)
         declined = self._current_declines(inventory)
-        keys.update(unverified, exposures, declined)
+        keys.update(unverified, missing, exposures, declined)
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -106,6 +109,7 @@ class CurrentRegistrations:
                 "has_incomplete_copy": key in incomplete,
                 "has_skipped_transaction": key in differing,
                 "unverified_tables": unverified.get(key, ""),
+                "missing_sources": missing.get(key, ""),
                 "exposures": exposures.get(key, ()),
                 "declined_repair": declined.get(key, ""),
                 "is_half_rewound": key in half_rewound,

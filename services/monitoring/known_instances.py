@@ -103,6 +103,7 @@ def _is_registered(instance: Instance) -> bool:
         or instance.has_incomplete_copy
         or instance.has_skipped_transaction
         or instance.unverified_tables
+        or instance.missing_sources
         or instance.exposures
         or instance.declined_repair
         or instance.is_half_rewound

@@ -18,6 +18,7 @@ from services.model.tags import (
     FAILED_RECONNECT,
     INCOMPLETE_COPY,
     INCOMPLETE_REWIND,
+    MISSING_CHANNEL,
     NEEDS_ACCEPT_LOSS,
     RETIRED,
     SKIPPED_TRANSACTION,
@@ -49,6 +50,7 @@ _EFFECTIVE_TAGS = (
     RETIRED,
     INCOMPLETE_REWIND,
     UNVERIFIED_TABLES,
+    MISSING_CHANNEL,
     EXPOSED_READERS,
 )
 _UNROUTED_SECONDS = 10.0
@@ -235,6 +237,7 @@ class StoreSync:
             failed_reconnects=frozenset(tagged[FAILED_RECONNECT]),
             half_rewound=frozenset(tagged[INCOMPLETE_REWIND]),
             unverified=tagged[UNVERIFIED_TABLES],
+            missing_sources=tagged[MISSING_CHANNEL],
             exposures=await read_exposures(store, tagged[EXPOSED_READERS]),
             login_tests=login_tests,
             declined=tuple(declined.values()),

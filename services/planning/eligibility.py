@@ -7,10 +7,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.model.addresses import match_nothing
+from services.model.advice import Command
 from services.model.binlog_gap import updates_variable
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.rejoin_state import copy_completion_commands, is_refused_by_source, rebuild_advice
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.fitness import why_closed
@@ -194,6 +196,8 @@ def _takeover_bans(
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):
         inject = f"run `orchestray -c gtid-errant-inject-empty -i {replica.key}`, or "
         fix = ("" if replica.is_mariadb else inject) + rebuild_advice(replica)
+        if replica.memory_loss is not None and replica.memory_loss.gtids:
+            fix = f"run {Command(RECONCILE_MEMORY_TABLES, replica.key)}"
         yield f"has errant transactions, which all replicas would receive: {errant} ({fix})"
 
 

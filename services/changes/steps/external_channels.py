@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -129,6 +129,36 @@ def catch_up_advice(session: FencedSession, channel: ExternalChannel, status: Ro
 async def attach_external(step: Step, env: Environment) -> None:
     """Replace the server's channel to its old master. Without a password, the new one is created stopped."""
     session, channels = await env.sessions.on(step.instance), step.options_as(ExternalOptions).channels
+    try:
+        await _replace_channel(step, env, session, channels)
+    except (StepFailedError, StatementError) as error:
+        if not (missing := [one for one in channels if await external_status(session, one) is None]):
+            raise
+        await env.cluster.record_missing_channels(step.instance, [channel.source for channel in missing])
+        raise StepFailedError(step, "; ".join((error.reason, *_creation_advice(session, missing)))) from None
+    await env.cluster.record_missing_channels(step.instance, ())
+
+
+def _creation_advice(session: FencedSession, missing: Sequence[ExternalChannel]) -> Iterator[str]:
+    """Spell out each channel's settings, because no server has them any more."""
+    for channel in missing:
+        dialect = session.dialect.with_channel_name(channel.name)
+        change = dialect.change_options(_options_of(session, channel, ReplicationAccount(channel.user, "…")))
+        statements = change, *filter_statements(dialect, dict(channel.filters)), dialect.start_replica
+        script = "; ".join(statements).replace("'", '"')  # the client removes single quotes from errors
+        yield f"its channel to {channel.source} is missing: create it last, with its password in `{script}`"
+
+
+def _options_of(
+    session: FencedSession, channel: ExternalChannel, account: ReplicationAccount
+) -> dict[str, str]:
+    endpoint = {"HOST": quoted_text(channel.source.hostname), "PORT": f"{channel.source.port:d}"}
+    return {**endpoint, **dict(channel.options), **session.dialect.by_gtid, **account.options}
+
+
+async def _replace_channel(
+    step: Step, env: Environment, session: FencedSession, channels: Sequence[ExternalChannel]
+) -> None:
     accounts = [await external_account(env, session, channel) for channel in channels]
     own = await channel_of(session)
     if own is not None and configured_source(own) not in {channel.source for channel in channels}:
@@ -151,14 +181,13 @@ async def _attach(
     channel: ExternalChannel,
     account: ReplicationAccount | None,
 ) -> None:
-    dialect, is_new = session.dialect, await external_status(session, channel) is None
+    is_new = await external_status(session, channel) is None
     if is_new:
         skipped = (*channel.skipped, *env.state.skipped_positions)
         if skipped or channel.unlogged_gtids:
             await adopt_positions(step, session, channel.unlogged_gtids, skipped)
-        endpoint = {"HOST": quoted_text(channel.source.hostname), "PORT": f"{channel.source.port:d}"}
-        login = (account or ReplicationAccount(channel.user, "")).options
-        await change_channel(step, session, {**endpoint, **dict(channel.options), **dialect.by_gtid, **login})
+        login = account or ReplicationAccount(channel.user, "")
+        await change_channel(step, session, _options_of(session, channel, login))
     await _set_filters(step, session, dict(channel.filters))
     # It has acknowledged its old master's commits, but must not stand in for the source's own replicas.
     await set_semi_sync_replica(step, session, on=channel.acknowledges, may_lack_plugin=True)

@@ -41,6 +41,8 @@ _REGISTERED = (
     "has_incomplete_copy",
     "has_skipped_transaction",
     "unverified_tables",
+    "missing_sources",
+    "memory_loss",
     "exposures",
     "login_test",
     "declined_repair",

@@ -2,6 +2,7 @@
 
 import re
 from contextlib import ExitStack
+from functools import partial
 
 import pymysql
 import pytest
@@ -14,11 +15,12 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.dba_actions import commit, execute, purge_logs, rows_of, run_command
-from tests.support.changes.external_source import with_external_source
+from tests.support.changes.external_source import PASSWORD, with_external_source
 from tests.support.changes.fakes import FakeLease
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.recovery_harness import login_of
 from tests.support.mysql.servers import Stage
+from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
 
@@ -257,9 +259,15 @@ def test_after_a_backup_has_blocked_the_position_the_advice_restores_the_channel
         old.kill()
         advice = cluster.node.wait_for_log(r"promoted .* run `(SET .*?)`", 30)[1]
         backups.close()
+        master = cluster.master()
+        show = partial(orchestray, "show", str(master.key), "-U", cluster.node.url)
+        missing = f"does not replicate from the external source {source.server.key}"
+        cluster.until(lambda: missing in show().stdout)
 
-        cluster.master().execute("SET sql_mode = 'ANSI'", *advice.split("; "))
-        source.attach(cluster.master())
+        master.execute("SET sql_mode = 'ANSI'", *advice.split("; "))
+        creation = cluster.node.wait_for_log(r"promoted .* its password in `(.*?)`", 30)[1]
+        master.execute(*creation.replace("…", PASSWORD).split("; "))
+        cluster.until(lambda: missing not in show().stdout)
         source.write()
         source.await_equal_checksums()
 

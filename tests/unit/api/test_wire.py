@@ -80,6 +80,8 @@ NOT_ON_THE_WIRE = {
     "skips_marked_events",
     "may_reorder_commits",
     "unverified_tables",
+    "missing_sources",
+    "memory_loss",
     "is_retired",
     "has_failed_reconnect",
     "stored_user",
