@@ -15,6 +15,7 @@ from services.model.plurals import name_list
 __all__ = ["Weakness", "access_weaknesses", "review_security"]
 
 _FOLDER = "/etc/orchestray"
+_READS = "may read the topology, the audit and the output of hooks"
 _NETWORK = ("10.0.0.0/24",)
 _BASIC = {
     "AuthenticationMethod": "basic",
@@ -64,7 +65,9 @@ def access_weaknesses(settings: Settings, servers: Collection[Instance]) -> Iter
             "AuthenticationMethod: is not set, so other hosts cannot register servers or request changes, as "
             'Kubernetes operators do; set it to "basic", or set ListenAddress to a loopback address'
         )
-        allows = "every user of this host may change the servers, and no other host can"
+        allows = "every user of this host may change the servers"
+        if not _is_local(settings):
+            allows += f"; other hosts may not, but they {_READS}"
         yield Weakness("AuthenticationMethod", allows, _BASIC, "" if _is_local(settings) else warning)
     if settings.AuthenticationMethod == "proxy" and _is_unlimited(settings.AuthProxies):
         allows = f"any client can claim any user in {settings.AuthUserHeader}"
@@ -94,17 +97,17 @@ def _unverified_tls(
 
 
 def _open_api(settings: Settings) -> Iterator[Weakness]:
-    reads, method = "may read the topology, the audit and the output of hooks", settings.AuthenticationMethod
+    method = settings.AuthenticationMethod
     anyone = "every user of this host" if _is_local(settings) else "anyone who reaches the API"
     if not settings.UseMutualTLS:
         if method == "multi" and not settings.HTTPReadOnlyPassword:
             fix = {"HTTPReadOnlyPassword": "${ORCHESTRAY_READ_PASSWORD}"}
-            yield Weakness("HTTPReadOnlyPassword", f"{anyone} {reads}, as the user readonly", fix)
-        elif not settings.has_authentication:
-            yield Weakness("AuthenticationMethod", f"{anyone} {reads}", _BASIC)
+            yield Weakness("HTTPReadOnlyPassword", f"{anyone} {_READS}, as the user readonly", fix)
+        elif not settings.has_authentication and settings.ReadOnly:
+            yield Weakness("AuthenticationMethod", f"{anyone} {_READS}", _BASIC)
         elif method == "token" or (method == "proxy" and not _is_local(settings)):
             certificates = {"UseMutualTLS": True, "SSLCAFile": settings.SSLCAFile or f"{_FOLDER}/ca.pem"}
-            yield Weakness("UseMutualTLS", f"{anyone} {reads}, without a login", certificates)
+            yield Weakness("UseMutualTLS", f"{anyone} {_READS}, without a login", certificates)
         if settings.PrometheusEnabled and settings.PrometheusWithoutPassword:
             allows = f"{anyone} may read the names of clusters and servers in /metrics"
             yield Weakness("PrometheusWithoutPassword", allows, {"PrometheusWithoutPassword": False})

@@ -32,7 +32,7 @@ def test_the_production_configuration_has_no_weakness_and_no_warning():
 @pytest.mark.parametrize(
     ("change", "keys"),
     [
-        ({"AuthenticationMethod": ""}, ["AuthenticationMethod"] * 2),
+        ({"AuthenticationMethod": ""}, ["AuthenticationMethod"]),
         ({"AuthenticationMethod": "", "ReadOnly": True}, ["AuthenticationMethod"]),
         ({"AuthenticationMethod": "proxy"}, ["AuthProxies", "UseMutualTLS"]),
         ({"AuthenticationMethod": "token"}, ["UseMutualTLS"]),
