@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import shutil
 import subprocess
 import time
 from contextlib import ExitStack, suppress
@@ -15,8 +16,10 @@ from tests.integration.rewind.crashes import await_successor, crash, frozen, sho
 from tests.integration.routine.routine_jobs import restart_all
 from tests.support.changes.dba_actions import run_advised_command, run_command
 from tests.support.changes.healing import copy_hook, self_healing_cluster
+from tests.support.folders import short_directory
 from tests.support.mysql.servers import connect
 from tests.support.nodes.node import orchestray
+from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = pytest.mark.long
 REFUSED = "could not log in to its successor"
@@ -75,6 +78,24 @@ def test_a_refused_login_is_not_repeated_even_after_a_restart(cluster):
     change_password(cluster, cluster.topology.accounts.replication.password)
     run_command(cluster, "restart-replica", "-i", cluster.servers[1].key)
     await_text(cluster, master, "OK ")
+
+
+@pytest.mark.alone
+def test_another_raft_leader_keeps_the_finding_and_does_not_repeat_the_login(mariadbd):
+    with self_healing_cluster(mariadbd) as cluster, ExitStack() as cleanups:
+        cleanups.callback(shutil.rmtree, folder := short_directory(), ignore_errors=True)
+        nodes = RaftNodes(folder, cluster.topology, cleanups, **cluster.settings(InstancePollSeconds=1))
+        nodes.start()
+        cluster.node = nodes.leader()
+        master = cluster.wait_settled()
+        run_command(cluster, "test-replication-login", "-i", master.key)
+        change_password(cluster, "changed")
+        await_text(cluster, master, REFUSED)
+        before = failed_logins(cluster)
+        cluster.node.stop()
+        cluster.node = nodes.leader()
+        time.sleep(10)  # a new leader tests each cluster after 3 s
+        assert REFUSED in shown(cluster, master) and failed_logins(cluster) == before
 
 
 def test_channels_with_the_earlier_password_are_reported_although_the_query_has_the_new_one(cluster):
