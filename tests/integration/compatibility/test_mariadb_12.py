@@ -171,22 +171,27 @@ async def test_the_events_of_a_rebuilt_server_are_disabled(lone):
 
 @contextmanager
 def reconnecting_reader(server):
-    stop, connections = threading.Event(), []
+    """Read the binary log as a registered replica, and connect again 20 ms after being killed."""
+    stop = threading.Event()
+
+    def is_connected():
+        with suppress(pymysql.MySQLError):  # the rewind kills this connection too
+            return server.status("Slaves_connected") != "0"
+        return True
 
     def read():
-        while not stop.is_set():
+        while not stop.wait(0.02):
             with (
                 suppress(pymysql.MySQLError, AssertionError),
-                binlog_reader(server, server.account, origin="127.0.0.9", server_id=9),
+                binlog_reader(server, server.account, origin="127.0.0.9", server_id=9, name="127.0.0.9"),
             ):
-                connections.append(True)
-                while not stop.wait(0.02) and server.status("Slaves_connected") != "0":
+                while not stop.wait(0.02) and is_connected():
                     pass
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
     try:
-        wait_until(lambda: connections)
+        wait_until(is_connected)
         yield
     finally:
         stop.set()
