@@ -11,10 +11,10 @@ from tests.integration.routine.routine_jobs import SETTINGS, empty_server, rolli
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.hosts.busy import busy_core
 
-pytestmark = [pytest.mark.long, pytest.mark.alone]
-
 ROUNDS = int(os.environ.get("ORCHESTRAY_TEST_ROUNDS", "10"))
 ATTEMPTS = 3
+
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600 * ROUNDS)]
 
 
 def complete(cluster, name, run, is_done):

@@ -78,11 +78,10 @@ def test_a_rolling_restart_needs_the_flag_and_then_finishes(cluster):
     assert_no_fault_remains(cluster)
 
 
-def test_with_binlog_admin_mariadb_keeps_its_binary_logs(cluster):
-    if not cluster.is_mariadb:
-        pytest.skip("MySQL always keeps them")
+def test_the_binary_logs_are_kept_on_mysql_and_with_binlog_admin(cluster):
     master, replica, _ = cluster.servers
-    master.execute("GRANT BINLOG ADMIN ON *.* TO orchestray")
+    if cluster.is_mariadb:
+        master.execute("GRANT BINLOG ADMIN ON *.* TO orchestray")
     cluster.synchronise()
     replica.restart()
     run_command(cluster, "reconcile-memory-tables", "-i", replica.key)
