@@ -32,6 +32,7 @@ ROWS = re.findall(
 TESTED = {
     *("ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID"),  # integrations/test_one_verdict.py
     "ReplicationLogin",  # monitoring/test_tested_readiness.py
+    "MemoryTablesEmptied",  # routine/test_memory_tables.py
     "RetiredReplica",  # routine/test_retire.py
     *("UnverifiedTables", "ExposedReaders"),  # rewind/test_hidden_differences.py
 }

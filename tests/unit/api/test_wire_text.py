@@ -22,6 +22,7 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.external_channel import ExternalChannel
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.model.memory_tables import MemoryLoss
 from services.model.records.cluster_record import ClusterRecord
 from services.model.records.departure import Departure, Position
 from services.model.records.durability_record import DurabilityRecord
@@ -57,6 +58,8 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     tuple[DumpThread, ...]: st.just(()),
     tuple[Exposure, ...]: st.just(()),
     LoginTest | None: st.none(),
+    MemoryLoss | None: st.none(),
+    str | None: st.none() | _TEXTS,
     tuple[tuple[str, str], ...] | None: st.none(),
     tuple[tuple[Feature, str], ...]: st.just(()),
     tuple[tuple[InstanceKey, str], ...]: st.just(()),
