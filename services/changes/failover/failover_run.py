@@ -452,6 +452,8 @@ class DeadMasterRecovery(Supervisor):
         for key, reason in sorted(lost.items()):
             await self._env.journal.note(f"{key} is lost: {reason}")
         attached = sorted(lost.keys() - silent - look.unjudged - {replica.key for replica in frozen.below})
+        for key in sorted(look.unjudged) if self._env.detach_lost else ():
+            await self._env.journal.note(f"{key} is lost and could not be detached: it is still unreachable")
         if self._env.detach_lost and attached:
             await detach_lost(self._env, self._executor, self._failed, attached, first + 1000)
         participants = tuple(sorted({*outcome.participants, *moved}))
