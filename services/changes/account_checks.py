@@ -14,6 +14,7 @@ from services.model.advice import NO_ADVICE, Advice, Command, Prose
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list, pluralize
+from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.records.replication_logins import LoginAttempt, LoginHistory, Occasion, password_mark
 from services.mysql.connection import Connection
 from services.mysql.errors import (
@@ -97,6 +98,8 @@ class AccountChecks:
                     if attempt and attempt.error
                     else ""
                 )
+                if fix and is_in_use and lacks_stored_login(model, None):  # it is not the account's fault
+                    fix = unstored_login_advice(model).fix
                 if attempt is not None and fix:
                     await self._record(replace(attempt, is_failure=True))
                     if self._occasion in (Occasion.NEWS, Occasion.OPERATION):  # findings name it themselves

@@ -8,7 +8,9 @@ success to its client for a transaction that the new master lacks. Hence this or
 2. Kill all client connections. KILL closes the socket before it returns, so clients receive nothing more.
 3. Disable semi-sync, but only after all of those connections are gone or marked as killed.
 
-The transactions released in step 3 exist only on this server, and no client saw them succeed.
+The transactions released in step 3 exist only on this server, and no client saw them succeed. If the SET
+times out, clients can write again. So step 3 waits while a killed statement is rolling back, which can take
+minutes, and is undone if the SET still does not finish.
 
 On MySQL, connections of SYSTEM_USER accounts cannot be killed unless orchestray's account has that privilege.
 If such a connection is idle outside a transaction, it has no pending commit and cannot start one, so step 3
@@ -27,6 +29,7 @@ from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, StatementError, advice_for
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
+from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication, is_foreign_write, is_read
 
@@ -51,12 +54,15 @@ _ATTEMPTS = 3
 _POLL_SECONDS = 0.05
 _KILLED_SECONDS = 0.1
 """A killed session exits within this time, unless it is waiting for an acknowledgement."""
-_UNKNOWN_VARIABLE = 1193
+_RELEASED_SECONDS = 0.25
 _KILL_DENIED = 1095
 _IGNORED_KILL_ERRORS = frozenset({1094, _KILL_DENIED, 3170, 1227})
 """KILL errors to ignore: the session is gone, or belongs to the system or a more privileged account."""
 _SESSIONS = "SHOW PROCESSLIST"
 """Avoids information_schema.processlist, which can crash MariaDB (see services/mysql/dialect.py)."""
+_ROLLING_BACK = (
+    "SELECT 1 FROM information_schema.innodb_trx WHERE trx_state = 'ROLLING BACK' AND trx_query IS NOT NULL"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +115,7 @@ async def _unblock_read_only(
                 killed = await kill_client_sessions(second, step=step)
                 await asyncio.wait({pending_set}, timeout=_KILLED_SECONDS)
                 if not pending_set.done() and not await _could_report_success(second, killed):
-                    await _release_waiting_commits(second, step, timeout)
+                    await _release_waiting_commits(second, pending_set, step, timeout)
             await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
     finally:
         await second.close()
@@ -159,13 +165,19 @@ async def list_clients(session: FencedSession) -> list[Client]:
     ]
 
 
-async def _release_waiting_commits(session: FencedSession, step: str, timeout: float) -> None:
-    for names in (NEW_NAMES, OLD_NAMES):
-        try:
-            await session.act(f"SET GLOBAL {names.source_enabled} = 0", step=step, timeout=timeout)
-        except StatementError as error:
-            if error.errno != _UNKNOWN_VARIABLE:
-                raise
+async def _release_waiting_commits(
+    session: FencedSession, pending_set: asyncio.Task[None], step: str, timeout: float
+) -> None:
+    """Disable source-side semi-sync, and enable it again unless that lets ``pending_set`` succeed."""
+    rolling_back, variables = await session.read_all(_ROLLING_BACK, SEMI_SYNC_VARIABLES)
+    enabled = {str(row["Variable_name"]) for row in variables if row["Value"] == "ON"}
+    names = enabled & {NEW_NAMES.source_enabled, OLD_NAMES.source_enabled}
+    if rolling_back or not names or pending_set.done():
+        return
+    await session.act(*(f"SET GLOBAL {name} = 0" for name in names), step=step, timeout=timeout)
+    await asyncio.wait({pending_set}, timeout=_RELEASED_SECONDS)
+    if not pending_set.done() or pending_set.exception() is not None:
+        await session.act(*(f"SET GLOBAL {name} = 1" for name in names), step=step, timeout=timeout)
 
 
 async def kill_client_sessions(session: FencedSession, *, step: str) -> frozenset[int]:

@@ -13,6 +13,7 @@ from enum import Enum
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.memory_tables import MemoryTables
+from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.eligibility import PromotionPolicy
 from services.planning.operations.memory_tables import restart_effect, restart_notes, why_restart_would_stop
@@ -86,6 +87,7 @@ def plan_rolling_restart(
             )
         )
     refusal = why_unsupported("rolling-restart", servers) or _why_no_successor(master, servers)
+    refusal = refusal or _why_login_would_be_lost(master, turns)
     notes, writable_start = _pair_notes(master, servers), ""
     if setup is not None and master.key not in done:
         refusal = refusal or _why_events_would_write(setup, policy)
@@ -109,6 +111,16 @@ def plan_rolling_restart(
         memory_effect=restart_effect(memory, is_mariadb=master.is_mariadb),
         sees_all_tables=memory.is_complete,
     )
+
+
+def _why_login_would_be_lost(master: Instance, turns: Sequence[Turn]) -> str:
+    restarted = (turn.server for turn in turns if turn.action is Action.RESTART)
+    if (
+        replica := next((server for server in restarted if lacks_stored_login(server, master)), None)
+    ) is None:
+        return ""
+    advice = unstored_login_advice(replica)
+    return f"{advice.cause}, so it could not reconnect after a restart: {advice.fix}"
 
 
 def _why_events_would_write(setup: ServerSetup, policy: PromotionPolicy) -> str:

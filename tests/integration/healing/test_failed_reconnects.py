@@ -45,6 +45,15 @@ def test_a_login_that_is_not_stored_is_reported_and_never_lost(mysqld):
         for refused in (
             cluster.client("relocate", "-i", first.key, "-d", second.key),
             cluster.client("graceful-master-takeover", "-i", master.key, "-d", second.key),
+            orchestray(
+                "rolling-restart",
+                str(master.key),
+                "--command",
+                "true {host}",
+                "--dry-run",
+                "-U",
+                cluster.node.url,
+            ),
         ):
             assert refused.returncode and "store the login" in refused.stderr, refused.stderr
         master.pause()  # long enough for a witness test
