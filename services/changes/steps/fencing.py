@@ -54,7 +54,7 @@ _ATTEMPTS = 3
 _POLL_SECONDS = 0.05
 _KILLED_SECONDS = 0.1
 """A killed session exits within this time, unless it is waiting for an acknowledgement."""
-_RELEASED_SECONDS = 0.25
+_RELEASED_SECONDS = 0.4
 _KILL_DENIED = 1095
 _IGNORED_KILL_ERRORS = frozenset({1094, _KILL_DENIED, 3170, 1227})
 """KILL errors to ignore: the session is gone, or belongs to the system or a more privileged account."""
@@ -109,13 +109,14 @@ async def _unblock_read_only(
         await asyncio.wait({pending_set})
         await kill_client_sessions(session, step=step)
         return
+    is_released = False  # a second release might still be in effect when the SET times out
     try:
         while not pending_set.done():
             if await _is_waiting_for_lock(second, session.thread_id):
                 killed = await kill_client_sessions(second, step=step)
                 await asyncio.wait({pending_set}, timeout=_KILLED_SECONDS)
-                if not pending_set.done() and not await _could_report_success(second, killed):
-                    await _release_waiting_commits(second, pending_set, step, timeout)
+                if not (is_released or pending_set.done() or await _could_report_success(second, killed)):
+                    is_released = await _release_waiting_commits(second, pending_set, step, timeout)
             await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
     finally:
         await second.close()
@@ -167,17 +168,18 @@ async def list_clients(session: FencedSession) -> list[Client]:
 
 async def _release_waiting_commits(
     session: FencedSession, pending_set: asyncio.Task[None], step: str, timeout: float
-) -> None:
-    """Disable source-side semi-sync, and enable it again unless that lets ``pending_set`` succeed."""
+) -> bool:
+    """Disable source-side semi-sync, for good only if ``pending_set`` succeeds. Return whether it did so."""
     rolling_back, variables = await session.read_all(_ROLLING_BACK, SEMI_SYNC_VARIABLES)
     enabled = {str(row["Variable_name"]) for row in variables if row["Value"] == "ON"}
     names = enabled & {NEW_NAMES.source_enabled, OLD_NAMES.source_enabled}
     if rolling_back or not names or pending_set.done():
-        return
+        return False
     await session.act(*(f"SET GLOBAL {name} = 0" for name in names), step=step, timeout=timeout)
     await asyncio.wait({pending_set}, timeout=_RELEASED_SECONDS)
     if not pending_set.done() or pending_set.exception() is not None:
         await session.act(*(f"SET GLOBAL {name} = 1" for name in names), step=step, timeout=timeout)
+    return True
 
 
 async def kill_client_sessions(session: FencedSession, *, step: str) -> frozenset[int]:

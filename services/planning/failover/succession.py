@@ -91,7 +91,7 @@ class SuccessionCheck:
         if best is None:
             if not self._diverged or self.frozen.reachable:
                 return None
-            text = f"{failed.key} accepted writes after it had lost data, and its replicas did not get them"
+            text = f"{failed.key} has lost data, and may have accepted writes since that its replicas lack"
             return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=way)
         gate = self._verdict(best)  # applies even if a hook will make the successor writable
         if not gate.is_granted and not self._is_standby(best):

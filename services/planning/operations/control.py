@@ -208,6 +208,7 @@ CONTROLS: Mapping[str, Control] = {
         memory_tables.why_not_reconcile,
         memory_tables.reconcile,
         ("its master is reachable",),
+        warning=memory_tables.reconcile_warning,
     ),
     "flush-binary-logs": Control("Rotate the binary log", control_logs.why_no_binary_log, control_logs.flush),
     "purge-binary-logs": Control(

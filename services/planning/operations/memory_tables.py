@@ -18,6 +18,7 @@ from services.planning.step_options import Threads
 __all__ = [
     "OUT_OF_ORDER",
     "reconcile",
+    "reconcile_warning",
     "restart_effect",
     "restart_notes",
     "why_not_reconcile",
@@ -91,6 +92,18 @@ def why_not_reconcile(subject: Subject) -> str:
     if replicas := [peer.key for peer in subject.cluster if peer.master_key == server.key]:
         return f"its binary logs would be deleted, but it has replicas: {name_list(replicas)}"
     return "" if server.read_only else "it is writable: set it read-only first"
+
+
+def reconcile_warning(subject: Subject) -> str:
+    """A refusal would leave the server broken, and a rebuild would begin new binary logs too."""
+    server = subject.instance
+    delayed = [peer.key for peer in subject.cluster if peer.sql_delay_seconds and peer.key != server.key]
+    if not delayed or not server.is_mariadb:
+        return ""
+    return (
+        f"if {server.key} is promoted before the delay of {name_list(delayed)} has passed, that replica will "
+        "need a rebuild, because the binary logs that it needs are deleted"
+    )
 
 
 def reconcile(subject: Subject) -> tuple[Step, ...]:

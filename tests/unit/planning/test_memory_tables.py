@@ -35,3 +35,10 @@ def test_binary_logs_that_a_mariadb_replica_needs_are_not_deleted():
 def test_a_master_is_never_reconciled():
     subject = Subject(instance=MASTER, cluster=(MASTER, REPLICA))
     assert "neither a replica" in plan_control("reconcile-memory-tables", subject).reason
+
+
+def test_a_reconciliation_warns_of_a_delayed_replica_that_needs_the_binary_logs():
+    delayed = replace(healthy_replica("b"), replication_depth=1, sql_delay_seconds=60, **MARIADB)
+    for others, is_warned in (((), False), ((delayed,), True)):
+        subject = Subject(instance=REPLICA, cluster=(MASTER, REPLICA, *others))
+        assert ("need a rebuild" in plan_control("reconcile-memory-tables", subject).warning) is is_warned
