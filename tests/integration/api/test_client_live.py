@@ -20,7 +20,7 @@ from tests.support.waiting import wait_until
 
 _RAFT_COMMANDS = ("raft-leader", "raft-health", "raft-leader-hostname", "raft-elect-leader")
 _TESTED_ELSEWHERE = {  # in test_routes_recovery_live, test_change_routes, test_retire and registrations
-    "retire", "test-replication-login", "revoke-access-tokens",
+    "retire", "test-replication-login", "revoke-access-tokens", "reconcile-memory-tables",
     "forget", "forget-cluster", "recover", "ack-cluster-recoveries", "ack-all-recoveries",
     "disable-global-recoveries", "enable-global-recoveries", "register-candidate", "locate-gtid-errant",
     "snapshot-topologies", "topology-tags", "tags", "tag-value", "tag", "untag", "untag-all", "tagged",

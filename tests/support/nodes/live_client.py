@@ -65,7 +65,6 @@ REFUSED_COMMANDS = {
     "enable-gtid": "-i {master}", "promote-standby": "-i {leaf}", "rewind": "-i {leaf} --confirm",
     "reattach-replica": "-i {leaf}", "reattach-replica-master-host": "-i {leaf}", "skip-query": "-i {leaf}",
     "gtid-errant-reset-master": "-i {leaf}", "gtid-errant-inject-empty": "-i {leaf}",
-    "reconcile-memory-tables": "-i {leaf}",
     "purge-binary-logs": "-i {leaf} -n none.000001",
     "last-pseudo-gtid": "-i {leaf}",
 }  # fmt: skip
