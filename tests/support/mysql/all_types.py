@@ -98,6 +98,7 @@ def read_rows(server, schema):
     with server.root() as link:
         link.decoders, link.use_unicode = {}, False
         cursor = link.cursor(pymysql.cursors.Cursor)
+        cursor.execute("SET timestamp = 1700000000")  # a virtual column may depend on the clock
         cursor.execute(f"SHOW FULL TABLES FROM {schema} WHERE Table_type <> 'VIEW'")
         rows = {}
         for table in [row[0].decode() for row in cursor.fetchall()]:
