@@ -30,7 +30,8 @@ _TIMEOUT_SECONDS = 300.0
 """The timeout is long because imports are slow on a busy host. Ray applies its own limit as well."""
 _TRIES = 3  # the server may be exiting just as the launcher connects
 _HERE = os.path.dirname(os.path.realpath(__file__))
-_PYTHON = [sys.executable, *["-S"] * sys.flags.no_site, *["-s"] * sys.flags.no_user_site]
+_SITE_OPTIONS = {"-S": sys.flags.no_site, "-s": sys.flags.no_user_site}
+_PYTHON = [sys.executable, *(option for option, is_set in _SITE_OPTIONS.items() if is_set)]
 
 
 def main() -> None:

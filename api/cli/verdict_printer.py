@@ -148,7 +148,8 @@ def _tree_rows(servers: Sequence[Any], master: str) -> Iterator[tuple[str, ...]]
             name, depth = waiting.pop()
             if name not in seen:
                 seen.add(name)
-                yield ("  " * (depth - 1) + "+ " * bool(depth) + name, *_server_cells(by_name[name]))
+                branch = "  " * (depth - 1) + "+ " if depth else ""
+                yield (branch + name, *_server_cells(by_name[name]))
                 waiting += ((replica, depth + 1) for replica in reversed(replicas.get(name, ())))
 
 

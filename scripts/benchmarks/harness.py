@@ -126,7 +126,9 @@ class Service:
         config.chmod(0o600)
         self._log = (folder / "serve.log").open("w+b")
         command_prefix = host.command_prefix if host else ()
-        options = ["--config", str(config), *["--dashboard"] * dashboard]
+        options = ["--config", str(config)]
+        if dashboard:
+            options.append("--dashboard")
         self._process = subprocess.Popen(
             [*command_prefix, sys.executable, ORCHESTRAY, "serve", *options],
             stdout=self._log, stderr=subprocess.STDOUT,

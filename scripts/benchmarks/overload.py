@@ -186,7 +186,8 @@ class _Benchmark:
         is_missed = bool(base) and value > target * base
         self.is_good &= not is_missed
         ratio = f"{value / base:8.2f} times {base:.3g}; target {target:.2g}" if base else ""
-        print(f"{name:<64}{value:>9.3f}{ratio}{'   MISSED' * is_missed}", flush=True)
+        remark = "   MISSED" if is_missed else ""
+        print(f"{name:<64}{value:>9.3f}{ratio}{remark}", flush=True)
 
     def run(self) -> None:
         arguments, clusters = self._arguments, self._arguments.real

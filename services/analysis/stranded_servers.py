@@ -135,10 +135,10 @@ def _skipped_transactions_warning(replica: Instance, topology: Topology) -> Advi
     if master is None or not skipped or _may_be_replaced(master, topology):
         return NO_ADVICE
     # Loading a dump writes GTIDs that look like the start of the server's earlier history.
-    dump = "if it was loaded from a later dump, run RESET MASTER there; otherwise " * replica.is_mariadb
+    dump = "if it was loaded from a later dump, run RESET MASTER there; otherwise "
     return Advice(
         f"{replica.key} lacks {skipped}, which it skips because they carry its own server_id",
-        dump,
+        dump if replica.is_mariadb else "",
         rebuild_advice(replica),
         rebuild_prerequisite(replica, master, topology),
     )
@@ -246,7 +246,7 @@ def rejoin_or_rebuild(server: Instance, master: Instance, topology: Topology) ->
     rebuild = rebuild_advice(server) + rebuild_prerequisite(server, master, topology)
     if why := _why_not_rejoin(server, master):
         is_ahead = any(member.key == key for member in replicas_with_lost_data(master.cluster_record)[0])
-        choice = f"only if you want to keep the current data of {master.key}, " * is_ahead
+        choice = f"only if you want to keep the current data of {master.key}, " if is_ahead else ""
         return Advice(why, choice, rebuild)
     start = Command("start-replica", key)
     if _has_applier_failed(server):

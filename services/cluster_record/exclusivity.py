@@ -198,7 +198,7 @@ def _new_writes_objection(
     author, written = writes
     text = f"{holder.key} has {format_gtids(written)} from {author.key}, which"
     if author.key == holder.key:
-        detached = "was detached and " * (root is not None)
+        detached = "" if root is None else "was detached and "
         text = f"{holder.key} {detached}has written {format_gtids(written)}, so it"
     successor = root or author
     was_restored = successor.is_last_check_valid and written - transactions_on(successor, master)

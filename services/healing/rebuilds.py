@@ -206,9 +206,8 @@ class Rebuilds:
         stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
         stated += (warning,) if warning else ()
         directory = self._runner.settings_of(view).saved_transactions_directory()
-        saving = [
-            f"the extra transactions are saved first, in {directory} on {self._runner.hostname}"
-        ] * bool(evidence.facts.saved)
+        note = f"the extra transactions are saved first, in {directory} on {self._runner.hostname}"
+        saving = [note] if evidence.facts.saved else []
         planner.plan = replace(plan, notes=(*plan.notes, *saving, *stated), warning="; ".join(stated))
         return bool(saving) and not evidence.facts.save_error
 

@@ -153,7 +153,9 @@ class Dialect:
     @property
     def external_positions(self) -> str:
         """Return the query for MariaDB's positions. In this order, a logged commit never looks skipped."""
-        return "SELECT @@global.gtid_slave_pos AS applied, @@global.gtid_binlog_pos AS logged" * self.mariadb
+        if not self.mariadb:
+            return ""
+        return "SELECT @@global.gtid_slave_pos AS applied, @@global.gtid_binlog_pos AS logged"
 
     @property
     def channel_details(self) -> str:

@@ -223,7 +223,8 @@ class Watcher:
         self._is_repeating = not self._checks.timeouts.is_evidence(observation, late_before)
         if self._is_repeating:
             self._is_requested |= requested
-            self._burst = self._burst or [0.0] * is_urgent
+            if is_urgent and not self._burst:
+                self._burst = [0.0]
             return None
         if _is_conclusive(observation):
             self._burst = []

@@ -167,9 +167,9 @@ def _lag_at_failure(failed: Instance, replica: Instance) -> int:
 
 def why_too_far_behind(candidate: Instance, policy: PromotionPolicy) -> str:
     lag, max_lag = candidate.replication_lag_seconds or 0, policy.takeover_lag_seconds
-    return f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({max_lag} s)" * (
-        lag > max_lag
-    )
+    if lag <= max_lag:
+        return ""
+    return f"lags by {lag} s, more than ReasonableMaintenanceReplicationLagSeconds ({max_lag} s)"
 
 
 def _takeover_bans(

@@ -53,10 +53,10 @@ def summarize_member(member: Member) -> str:
     place, state = member.baseline.place, member.state
     is_outside = place is not Place.IN_TREE or member.role is Role.MASTER
     words = (
-        "former master" * (member.role is Role.MASTER),
-        state.value * (state is not MemberState.FOLLOWING or not is_outside),
+        "former master" if member.role is Role.MASTER else "",
+        "" if state is MemberState.FOLLOWING and is_outside else state.value,
         {Place.IN_TREE: "", Place.UNKNOWN: "place unknown"}.get(place, place.value),
         # A former master's baseline can date from before its failure.
-        "writable" * (member.baseline.is_writable and member.role is not Role.MASTER),
+        "writable" if member.baseline.is_writable and member.role is not Role.MASTER else "",
     )
     return ", ".join(filter(None, words))

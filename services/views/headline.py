@@ -92,8 +92,10 @@ def _describe_worst(clusters: Sequence[ClusterHealth]) -> tuple[str, str, str, S
         named = troubled if len(troubled) <= _MAX_NAMES else []
         text = " ".join(f"{cluster.alias} {_NEEDS_ATTENTION[cluster.health]}." for cluster in named)
         text = text or f"{len(troubled)} clusters need attention."
-        is_critical = any(cluster.tone == "down" for cluster in troubled)
-        return "down" if is_critical else "warn", text, "(!) " * is_critical + text.removesuffix("."), named
+        title = text.removesuffix(".")
+        if any(cluster.tone == "down" for cluster in troubled):
+            return "down", text, f"(!) {title}", named
+        return "warn", text, title, named
     for health, sentence_ends in _BY_CHOICE.items():
         if paused := _in_state(clusters, health):
             text = _sentence(paused, *sentence_ends)

@@ -138,7 +138,7 @@ def _replication_account_notes(replicas: Iterable[Instance]) -> Iterator[str]:
         if replica.is_last_check_valid and not is_readable:
             fix = "set ReplicationCredentialsQuery"
             if not replica.is_mariadb:
-                table = " and master_info_repository = TABLE" * replica.version.startswith("5.")
+                table = " and master_info_repository = TABLE" if replica.version.startswith("5.") else ""
                 fix = f"they need SELECT ON mysql.slave_master_info{table}, or else {fix}"
             yield f"takeovers and rejoins cannot read the replication account on {replica.key}: {fix}"
             return

@@ -89,7 +89,8 @@ class Follower:
                 f"{why}; the operation continues: orchestray -c operation --uid {uid}"
             ) from None
         finally:
-            sys.stderr.write("\n" * is_terminal)
+            if is_terminal:
+                sys.stderr.write("\n")
         server, errors = key_text(state["InstanceKey"]), "; ".join(state["Errors"])
         if state["State"] != "done":
             raise ClientError(f"the {state['Name']} of {server} has failed: {errors}")

@@ -51,9 +51,10 @@ def command_help(name: str) -> Iterator[str]:
     command = COMMANDS.get(name)
     yield f"{name}: {command.description if command else BUILT_IN[name]}."
     yield ""
-    yield (
-        f"    {example(command)}" if command else f"    orchestray -c {name}{' -P health' * (name == 'api')}"
-    )
+    if command:
+        yield f"    {example(command)}"
+    else:
+        yield "    orchestray -c api -P health" if name == "api" else f"    orchestray -c {name}"
     flags = (*command.flags, *(("dry-run",) if command.plans else ())) if command else ()
     if lines := [line for line in OPTION_HELP.splitlines() if line.strip().partition(" ")[0][2:] in flags]:
         yield from ("", *lines)

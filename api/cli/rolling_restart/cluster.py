@@ -114,7 +114,8 @@ class ClusterApi:
             names = (row["ClusterName"] for row in clusters if row["ClusterAlias"] == self._hint)
             self._hint = next(names, self._hint.replace("/", ":"))
         path = f"v2/clusters/{quote(self._hint, safe=':')}/rolling-restart?since={self.since}"
-        path += "&start=true" * checks_start
+        if checks_start:
+            path += "&start=true"
         try:
             state = State(_accepted(self._api(changes=False).get(path, may_be_missing=True)))
         except (NoSuchRouteError, KeyError, TypeError):

@@ -57,7 +57,9 @@ class Comeback:
         return self._reconnect_replicas(state) or self._catch_up(server, state)
 
     def _run(self, command: str, server: Server) -> str:
-        path = f"{command}/{server.path}{'?force=true' * (command == 'restart-replica')}"
+        path = f"{command}/{server.path}"
+        if command == "restart-replica":
+            path += "?force=true"
         self._attempts[path] += 1
         if self._attempts[path] > _ATTEMPTS:
             raise ClientError(f"{command} has had no effect on {server.name}")

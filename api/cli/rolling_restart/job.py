@@ -207,7 +207,7 @@ class RollingRestart:
 
     def standing(self) -> Iterator[str]:
         """Describe the cluster after a stop. If the master has failed, wait a moment for its successor."""
-        deadline = time.monotonic() + _FAILOVER_SECONDS * self._has_master_failed
+        deadline = time.monotonic() + (_FAILOVER_SECONDS if self._has_master_failed else 0)
         try:
             while (state := self._api.read()).master.is_down and time.monotonic() < deadline:
                 time.sleep(0.5)

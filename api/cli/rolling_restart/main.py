@@ -113,6 +113,9 @@ def run(words: Sequence[str]) -> int:
 def _resuming_command(arguments: argparse.Namespace, job: RollingRestart) -> str:
     """Leave out the login, and a URL that holds one."""
     words = ["orchestray", "rolling-restart", job.name, "--command", arguments.command, "--since", job.since]
-    words += [EMPTY_MEMORY_TABLES] * arguments.empty_memory_tables
-    words += ["--switch-back"] * arguments.switch_back + ["--timeout", f"{arguments.timeout}s"]
+    if arguments.empty_memory_tables:
+        words.append(EMPTY_MEMORY_TABLES)
+    if arguments.switch_back:
+        words.append("--switch-back")
+    words += ["--timeout", f"{arguments.timeout}s"]
     return shlex.join([*words, *(["-U", arguments.api] if "@" not in (arguments.api or "@") else [])])

@@ -47,6 +47,7 @@ def _summary(stacks: str, seconds: int) -> str:
     ]
     whole = max(1, sum(self_samples.values()))
     for title, counted in (("", self_samples), ("with what it calls:", total_samples)):
-        lines += [title] * bool(title)
+        if title:
+            lines.append(title)
         lines += [f"{times / whole:7.1%} {function}" for function, times in counted.most_common(_MOST * 2)]
     return "\n".join([*lines, ""])

@@ -79,7 +79,8 @@ async def check_can_move(step: Step, env: Environment) -> None:
             if not (unavailable := await why_not_resumable(env, session, channel)):
                 continue
             why += f", and {unavailable}; `force-master-takeover --accept-loss` moves the channel anyway"
-            why += f". To lose nothing, remove its delay of {delay} s until after the takeover" * bool(delay)
+            if delay:
+                why += f". To lose nothing, remove its delay of {delay} s until after the takeover"
         elif step.source.is_server_address:
             why += f", and {step.source} has not received it"
         raise StepFailedError(step, f"{why}: {catch_up_advice(session, channel, status)}")

@@ -71,7 +71,7 @@ def check_required_gtids(frozen: FrozenCluster, option: PromotionOption) -> Caus
     missing = missing_required_gtids(frozen, option)
     if not missing:
         return None
-    when = " before lossless semi-sync ended" * bool(why_not_lossless(frozen.failed))
+    when = " before lossless semi-sync ended" if why_not_lossless(frozen.failed) else ""
     verb = "can supply" if missing & option.abandoned else "still has"
     text = (
         f"no reachable replica {verb} {format_gtids(missing)}, which may have been acknowledged{when} "
@@ -250,7 +250,7 @@ def refused_loss_advice(frozen: FrozenCluster, risk: Cause | None) -> str:
         why = "a restart discards the relay log" if is_discarded else "sync_relay_log is not 1"
         names = name_list([peer.key for peer in volatile])
         is_cut_off = any(peer.last_check_outcome is not CheckOutcome.REFUSED for peer in volatile)
-        reconnect = f"repair the network if {names} is still running, " * is_cut_off
+        reconnect = f"repair the network if {names} is still running, " if is_cut_off else ""
         futile = f"starting {names} cannot prove that nothing is lost, because {why}"
         return accept_loss_advice(key, f"{futile}; {reconnect}start the master {key}")
     if holders:

@@ -68,7 +68,7 @@ def plan_group_takeover(
             why_closed(member),
             "" if is_forced else why_unrouted(member),
             why_too_far_behind(member, policy),
-            "is downtimed" * member.is_downtimed,
+            "is downtimed" if member.is_downtimed else "",
         ]
         if not any(bans):
             step = group_primary_step(

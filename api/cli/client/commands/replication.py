@@ -108,10 +108,9 @@ _CONTROL = (
 
 _HAS_FORCE = {cmd.names[0] for cmd in _MOVES} - {"rejoin"} | {"restart-replica", "promote-standby"}
 _HAS_PATTERN = {"relocate-replicas", "repoint-replicas", "move-up-replicas", "move-replicas-gtid"}
+_COMMANDS_BY_FLAG = {"force": _HAS_FORCE, "pattern": _HAS_PATTERN}
 
 REPLICATION = tuple(
-    replace(
-        cmd, flags=("force",) * (cmd.names[0] in _HAS_FORCE) + ("pattern",) * (cmd.names[0] in _HAS_PATTERN)
-    )
+    replace(cmd, flags=tuple(flag for flag, names in _COMMANDS_BY_FLAG.items() if cmd.names[0] in names))
     for cmd in (*_MOVES, *_CONTROL)
 )
