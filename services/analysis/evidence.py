@@ -24,11 +24,11 @@ from services.model.advice import Advice, Command
 from services.model.instance import Instance, ThreadState
 from services.model.plurals import name_list, pluralize
 
-__all__ = ["Verdict", "evaluate_evidence", "format_obstacle"]
+__all__ = ["EvidenceAssessment", "evaluate_evidence", "format_obstacle"]
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class EvidenceAssessment:
     actionable: bool
     observations: tuple[str, ...]
     obstacles: tuple[Advice, ...]
@@ -39,7 +39,7 @@ def format_obstacle(obstacle: str) -> str:
     return f"no recovery started: {obstacle}"
 
 
-def evaluate_evidence(problem: Problem, facts: Facts, is_fragment: bool) -> Verdict:
+def evaluate_evidence(problem: Problem, facts: Facts, is_fragment: bool) -> EvidenceAssessment:
     """Decide whether the problem is actionable, and list the obstacles that prevent a recovery."""
     missing = tuple(map(Advice, _missing_evidence(problem, facts)))
     if is_fragment:
@@ -51,7 +51,7 @@ def evaluate_evidence(problem: Problem, facts: Facts, is_fragment: bool) -> Verd
         )
     calls_for_recovery = problem.recovery is not RecoveryKind.NONE
     obstacles = missing if calls_for_recovery else tuple(map(Advice, problem.obstacles))
-    return Verdict(calls_for_recovery and not missing, tuple(_observations(facts)), obstacles)
+    return EvidenceAssessment(calls_for_recovery and not missing, tuple(_observations(facts)), obstacles)
 
 
 def _missing_evidence(problem: Problem, facts: Facts) -> Iterator[str]:

@@ -270,10 +270,10 @@ def _build_finding(
 ) -> ReplicationAnalysis:
     instance = facts.instance
     details = _cluster_details(instance, topology, policy)
-    verdict = evaluate_evidence(problem, facts, details.is_fragment)
+    assessed = evaluate_evidence(problem, facts, details.is_fragment)
     is_top = str(instance.key) == details.cluster_name and not details.is_fragment
     # A semi-sync repair does not make a read-only master writable.
-    is_handled = verdict.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC
+    is_handled = assessed.actionable and problem.recovery is not RecoveryKind.LOCKED_SEMI_SYNC
     is_advised = not facts.is_valid and AnalysisCode.COMMITS_BLOCKED in structure
     needs_remedy = is_top and not (is_handled or is_advised or facts.is_group_member)
     remedy = outage_advice(facts, topology) if needs_remedy else NO_ADVICE
@@ -339,20 +339,20 @@ def _build_finding(
         max_replica_gtid_mode=facts.max_gtid_mode,
         max_replica_gtid_errant=facts.max_gtid_errant,
         is_read_only=instance.read_only,
-        actionable=verdict.actionable,
+        actionable=assessed.actionable,
         reasons=(
-            *verdict.observations,
-            *map(format_obstacle, verdict.obstacles),
+            *assessed.observations,
+            *map(format_obstacle, assessed.obstacles),
             *problem.facts,
             *filter(None, dict.fromkeys((*texts, remedy))),
         ),
         findings=tuple(findings),
-        obstacles=verdict.obstacles,
+        obstacles=assessed.obstacles,
         severity=_severity(instance, (problem.code, *structure), details, topology),
         emergency=problem.emergency,
         is_detected=problem.is_detected and not instance.maintenance,
         recovery=problem.recovery,
-        evidence=(*map(Advice, verdict.observations), *problem.facts),
+        evidence=(*map(Advice, assessed.observations), *problem.facts),
         remedy=remedy,
     )
 

@@ -14,7 +14,7 @@ from services.cluster_record.lost_data import (
     transactions_on,
 )
 from services.cluster_record.updates import stray_members
-from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.cluster_record.write_gate import WriteDecision, WriteReason, write_gate
 from services.model.advice import NO_ADVICE, Advice, Command, Prose
 from services.model.instance import Instance
 from services.model.records.cluster_record import Role
@@ -32,7 +32,7 @@ _LOST_DATA = Problem(
 )
 
 
-def check_write_gate(reason: WriteReason, master: Instance, topology: Topology) -> Verdict:
+def check_write_gate(reason: WriteReason, master: Instance, topology: Topology) -> WriteDecision:
     cluster = topology.cluster_of(master.key)
     servers = (
         (*topology.instances_of(cluster), *stray_members(cluster, topology)) if cluster is not None else ()

@@ -1,6 +1,6 @@
 """The write gate, which is the only place that decides whether a server may be made writable.
 
-Every step that makes a server writable is created from its verdict. The gate objects to the dangers that the
+Every step that makes a server writable is created from its decision. The gate objects to the dangers that the
 cluster record and the last polls show, and grants everything else. A grant is therefore no proof of safety:
 without a record, even a failover between two blank servers is granted. The analysis must establish that the
 master has failed, and the planner that the successor has its data.
@@ -34,11 +34,11 @@ from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterKind, MemberState, Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 
-__all__ = ["Condition", "Objection", "Verdict", "WriteReason", "group_switch_gate", "write_gate"]
+__all__ = ["Condition", "Objection", "WriteDecision", "WriteReason", "group_switch_gate", "write_gate"]
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class WriteDecision:
     """The result of `write_gate`. ``is_overridden`` means that an operator has forced the change."""
 
     server: InstanceKey
@@ -68,7 +68,7 @@ def write_gate(
     servers: Iterable[Instance],
     *,
     override: bool = False,
-) -> Verdict:
+) -> WriteDecision:
     """Decide whether ``server``, which is either ``master`` or its chosen successor, may be made writable.
 
     ``servers`` must include the recorded members that appear in other clusters, and their sources. A
@@ -82,10 +82,10 @@ def write_gate(
     objections += (
         _check_predecessor_role(master, known) if reason.is_promotion else _check_role(reason, master)
     )
-    return Verdict(server.key, tuple(objections), override)
+    return WriteDecision(server.key, tuple(objections), override)
 
 
-def group_switch_gate(member: Instance, primary: Instance) -> Verdict:
+def group_switch_gate(member: Instance, primary: Instance) -> WriteDecision:
     """Decide whether a member may become its group's primary. The group ensures data and exclusivity."""
     group = f"the {_group_name(primary.is_galera_node)} of {primary.key}"
     checks = (
@@ -105,7 +105,7 @@ def group_switch_gate(member: Instance, primary: Instance) -> Verdict:
             "",
         ),
     )
-    return Verdict(
+    return WriteDecision(
         member.key, tuple(Objection(Condition.ROLE, text, fix) for fails, text, fix in checks if fails)
     )
 

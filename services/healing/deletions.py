@@ -50,8 +50,8 @@ from services.planning.rejoin.delete_evidence import (
 from services.planning.rejoin.delete_gate import (
     MAX_WAITING_GROUPS,
     Condition,
+    DeleteDecision,
     DeleteFacts,
-    Verdict,
     Writes,
     delete_gate,
     why_not_repeat,
@@ -124,20 +124,20 @@ class Deletions:
         if Condition.NOT_PAUSED in refused:
             raise RebuildPausedError(refused[Condition.NOT_PAUSED])
 
-    async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> Verdict:
+    async def decide(self, deletion: Deletion, view: ClusterView, evidence: Evidence) -> DeleteDecision:
         """Run the delete gate on the evidence and the latest polls. Raises ChangeRefusedError on refusal."""
         facts = await self._current_facts(deletion, view, evidence.facts)
-        verdict = delete_gate(
+        decision = delete_gate(
             replace(facts, unpolled_replicas=self.unpolled(deletion, view, evidence.replication_user))
         )
-        refused = verdict.refused
+        refused = decision.refused
         if deletion.has_begun:
             if why := why_not_repeat(facts, deletion.approved):
                 raise ChangeRefusedError(why)
             still_matter = refused.keys() & {Condition.COMPLETE_COPY, Condition.NOT_PAUSED}
             refused = {condition: refused[condition] for condition in still_matter}
         if not refused:
-            return verdict
+            return decision
         reasons = [
             *refused.values(),
             *(f"its extra transactions are saved in {file}" for file in evidence.files),

@@ -38,7 +38,7 @@ from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import LeaseEndedError
 from services.planning.plan import Plan, Step, in_sequence
-from services.planning.rejoin.delete_gate import Verdict, approval
+from services.planning.rejoin.delete_gate import DeleteDecision, approval
 from services.planning.rejoin.rebuild import REBUILD, rejoin_with_own_channel
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions
@@ -250,17 +250,17 @@ class RebuildRun(Supervisor):
                     return
         raise ChangeRefusedError("timed out waiting for the cluster lock")
 
-    async def _leave_cluster(self, evidence: Evidence, verdict: Verdict) -> None:
+    async def _leave_cluster(self, evidence: Evidence, decision: DeleteDecision) -> None:
         store, planner, key = self._runner.store, self._planner, self._planner.target
         if not self._has_begun:
             planner.deletion = replace(planner.deletion, approved=approval(evidence.facts))
             entry = self._env.entry(APPROVED_KIND, planner.deletion.approved, phase=JournalPhase.DONE)
             await self._env.journal.write([entry])
             self.remarks += (f"its extra transactions are saved in {file}" for file in evidence.files)
-            for text in (*self.remarks, *verdict.stated.values()):
+            for text in (*self.remarks, *decision.stated.values()):
                 await self._run.journal.note(text)
-            if verdict.stated:
-                message = f"rebuilding {key} on request, although {'; '.join(verdict.stated.values())}"
+            if decision.stated:
+                message = f"rebuilding {key} on request, although {'; '.join(decision.stated.values())}"
                 await store.audit.add(AuditEntry(at=utc_now(), type=REBUILD, instance=key, message=message))
         checks = (step for step in planner.plan.steps if step.kind is StepKind.CHECK_NO_EXTRA)
         await self._run_steps([replace(step, gtid_set=str(evidence.facts.saved or "")) for step in checks])

@@ -19,7 +19,7 @@ from services.model.rejoin_state import rebuild_advice
 from services.mysql.errors import MySQLError
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.delete_evidence import has_restarted_since
-from services.planning.rejoin.delete_gate import Condition, Verdict
+from services.planning.rejoin.delete_gate import Condition, DeleteDecision
 from services.planning.rejoin.rewind import REWIND, plan_rewind, why_crash_unsafe
 from services.planning.step_kinds import StepKind
 from services.policies.operations import operation_policy
@@ -96,16 +96,16 @@ class RewindPlanner(RebuildPlanner):
             raise SessionsRemainError(f"{self.target} cannot be rewound yet: {why}")
         await self.make_plan()
 
-    async def decide(self, deletions: Deletions, evidence: Evidence) -> Verdict:
+    async def decide(self, deletions: Deletions, evidence: Evidence) -> DeleteDecision:
         """Run the delete gate on the latest polls. Raises ChangeRefusedError."""
-        verdict = await deletions.decide(self.deletion, self.view, evidence)
-        if why := verdict.stated.get(Condition.NO_REPLICAS):  # a copy would do the same harm
+        decision = await deletions.decide(self.deletion, self.view, evidence)
+        if why := decision.stated.get(Condition.NO_REPLICAS):  # a copy would do the same harm
             raise ChangeRefusedError(f"{self.target} cannot be rewound: {why}")
         if failed := [
-            verdict.stated[condition] for condition in _ALWAYS_NEEDED if condition in verdict.stated
+            decision.stated[condition] for condition in _ALWAYS_NEEDED if condition in decision.stated
         ]:
             raise self._refusal("; ".join(failed))
-        return verdict
+        return decision
 
     @property
     def _target(self) -> Instance:

@@ -28,7 +28,7 @@ from tests.trials.scenario import Scenario, Surroundings, scenario_of
 from tests.trials.server_settings import needs_keyring
 from tests.trials.surroundings import with_surroundings
 from tests.trials.topologies.walk import TopologyWalk, topology_walk_of
-from tests.trials.verdict import Outcome, Verdict
+from tests.trials.verdict import Outcome, TrialVerdict
 from tests.trials.walks.generator import walk_of
 from tests.trials.walks.tiers import PROMISED_TIERS, tier_of
 from tests.trials.walks.walk import Walk
@@ -71,7 +71,7 @@ def _is_promised(scenario: Trial) -> bool:
     return not isinstance(scenario, Walk) or tier_of(scenario) in PROMISED_TIERS
 
 
-def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[str, Verdict]:
+def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[str, TrialVerdict]:
     verdicts = {}
     with ExitStack() as cleanup:
         rig = Rig(
@@ -102,7 +102,7 @@ def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[s
     return verdicts
 
 
-def _report(args: argparse.Namespace, scenario: Trial, verdict: Verdict, logs: Path) -> str:
+def _report(args: argparse.Namespace, scenario: Trial, verdict: TrialVerdict, logs: Path) -> str:
     if verdict.passed:
         return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]

@@ -11,7 +11,7 @@ from tests.trials.evidence import Evidence, State
 from tests.trials.fitness import unfit_successor, unreported_settings
 from tests.trials.oracle import Duty, can_acknowledge, expect, is_bound_by_outlook, is_cut
 from tests.trials.scenario import MASTER, NODE, ONLY_RECEIVING, Change, Condition, Fault, Scenario
-from tests.trials.verdict import Outcome, Verdict, overlapping_writers
+from tests.trials.verdict import Outcome, TrialVerdict, overlapping_writers
 
 POLICIES = [f"{policy}.{last}" for policy in ("lossless", "cross-zone") for last in ("block", "continue")]
 _UNSUITABLE = {Condition.FILTERED, Condition.DOWNTIMED, Condition.MAINTENANCE}
@@ -143,7 +143,7 @@ def _can_acknowledge(scenario: Scenario, states: Mapping[str, State], master: st
     )
 
 
-def judge_managed(evidence: Evidence, *, during: str, reported: set[str]) -> Verdict:
+def judge_managed(evidence: Evidence, *, during: str, reported: set[str]) -> TrialVerdict:
     """Judge a trial of a managed cluster.
 
     ``during`` is the server that committed during the fault, and ``reported`` are the servers with a finding.
@@ -157,7 +157,7 @@ def judge_managed(evidence: Evidence, *, during: str, reported: set[str]) -> Ver
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     outcome = Outcome.REPORTED if stranded(evidence) else Outcome.HEALED
-    return Verdict(Outcome.VIOLATION if violations else outcome, expect(evidence).why, violations)
+    return TrialVerdict(Outcome.VIOLATION if violations else outcome, expect(evidence).why, violations)
 
 
 def _writers(evidence: Evidence) -> Iterator[str]:

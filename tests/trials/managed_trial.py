@@ -15,7 +15,7 @@ from tests.trials.managed import judge_managed, must_commit, stranded, unhealed
 from tests.trials.oracle import master_fails
 from tests.trials.scenario import NOT_APPLYING, Condition
 from tests.trials.trial import Trial, within
-from tests.trials.verdict import Verdict
+from tests.trials.verdict import TrialVerdict
 
 _LAG_SECONDS = 2
 _WATCH_SECONDS = 8
@@ -24,7 +24,7 @@ _REPORT_SECONDS = 30
 
 
 class ManagedTrial(Trial):
-    def _verdict(self, cleanup: ExitStack, _starting: threading.Lock) -> Verdict:
+    def _verdict(self, cleanup: ExitStack, _starting: threading.Lock) -> TrialVerdict:
         cluster, clients, console, scenario = self._cluster, self._clients, self._console, self._scenario
         preparation = self._prepare(cleanup)
         console.manage(scenario.policy)

@@ -9,13 +9,13 @@ from contextlib import ExitStack
 from tests.trials.operations import PAUSE_SECONDS, OperationEvidence, judge_operation
 from tests.trials.scenario import NOT_APPLYING, Condition
 from tests.trials.trial import Trial, within
-from tests.trials.verdict import Verdict
+from tests.trials.verdict import TrialVerdict
 
 _CONVERGE_SECONDS = 20
 
 
 class OperationTrial(Trial):
-    def _verdict(self, cleanup: ExitStack, starting: threading.Lock) -> Verdict:
+    def _verdict(self, cleanup: ExitStack, starting: threading.Lock) -> TrialVerdict:
         cluster, console, clients = self._cluster, self._console, self._clients
         self._prepare(cleanup).lag.close()
         before = cluster.states()

@@ -12,7 +12,7 @@ from tests.chaos.checker import Violation
 from tests.trials.evidence import State
 from tests.trials.fitness import unnamed_variable
 from tests.trials.scenario import ABSENT, MASTER, Condition, Scenario
-from tests.trials.verdict import Outcome, Verdict
+from tests.trials.verdict import Outcome, TrialVerdict
 
 PAUSE_SECONDS = 1.0
 _TAKEOVERS = ("graceful-master-takeover-auto", "force-master-takeover")
@@ -78,7 +78,7 @@ class OperationEvidence:
         return bool(re.search(f"warning: (.*; )?<{name}>: ", self.reply.text))
 
 
-def judge_operation(evidence: OperationEvidence) -> Verdict:
+def judge_operation(evidence: OperationEvidence) -> TrialVerdict:
     rules = {
         "safety": _safety(evidence),
         "liveness": _liveness(evidence),
@@ -88,7 +88,7 @@ def judge_operation(evidence: OperationEvidence) -> Verdict:
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     outcome = Outcome.DONE if evidence.reply.ok else Outcome.DECLINED
-    return Verdict(Outcome.VIOLATION if violations else outcome, evidence.reply.text, violations)
+    return TrialVerdict(Outcome.VIOLATION if violations else outcome, evidence.reply.text, violations)
 
 
 def _safety(evidence: OperationEvidence) -> Iterator[str]:

@@ -19,7 +19,7 @@ from tests.trials.evidence import Evidence
 from tests.trials.faults import Injection
 from tests.trials.scenario import DEATHS, MASTER, Replica, Scenario
 from tests.trials.trial import Trial, within
-from tests.trials.verdict import Outcome, Verdict
+from tests.trials.verdict import Outcome, TrialVerdict
 
 _NONE = "no mistake"
 _MISTAKES = {
@@ -46,7 +46,7 @@ def with_mistake(drawn: Scenario) -> Scenario:
 
 
 class ReadinessTrial(Trial):
-    def _verdict(self, cleanup: ExitStack, _starting: threading.Lock) -> Verdict:
+    def _verdict(self, cleanup: ExitStack, _starting: threading.Lock) -> TrialVerdict:
         cluster, mistake = self._cluster, self._scenario.mistake
         self._prepare(cleanup)
         if not within(_FIRST_TEST_SECONDS, self._is_tested_and_ok, pause_seconds=1):
@@ -76,7 +76,7 @@ class ReadinessTrial(Trial):
         others = set(cluster.servers) - {MASTER}
         if not within(30, lambda: len({frozenset(cluster.rows(name)) for name in others}) == 1):
             return self._violation("it was OK, but a replica does not follow the new master")
-        return Verdict(Outcome.REMEDIED if is_noticed else Outcome.READY, mistake)
+        return TrialVerdict(Outcome.REMEDIED if is_noticed else Outcome.READY, mistake)
 
     def _show(self, *options: str) -> str:
         return self._console.run(" ".join(("orchestray show", str(self._cluster[MASTER].key), *options)))
@@ -85,8 +85,8 @@ class ReadinessTrial(Trial):
         state = self._console.call(f"v2/clusters/{self._cluster[MASTER].key}/tree")["Cluster"]
         return state["State"] == "Healthy" and "replication" not in str(state["Untested"])
 
-    def _violation(self, text: str) -> Verdict:
-        return Verdict(Outcome.VIOLATION, text, (Violation("readiness", f"{text}: {self._show()}"),))
+    def _violation(self, text: str) -> TrialVerdict:
+        return TrialVerdict(Outcome.VIOLATION, text, (Violation("readiness", f"{text}: {self._show()}"),))
 
     def _follow_remedies(self) -> None:
         """Do what ``show`` asks for, knowing the passwords but not the mistake."""

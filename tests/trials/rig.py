@@ -34,7 +34,7 @@ from tests.trials.topologies.names import HostNames
 from tests.trials.topologies.trial import run_topology_walk
 from tests.trials.topologies.walk import TopologyWalk
 from tests.trials.trial import Trial
-from tests.trials.verdict import Verdict
+from tests.trials.verdict import TrialVerdict
 from tests.trials.walks.site import Site
 from tests.trials.walks.trial import WalkLog, WalkTrial, node_settings
 from tests.trials.walks.walk import Walk
@@ -105,7 +105,7 @@ class Rig:
         all_settings = {**self._settings, **settings, **self._overrides}
         return ChaosNode(name, self._network.host(name), self._folder / name, all_settings)
 
-    def walk(self, walk: Walk, logs: Path, *, keep: bool) -> Verdict:
+    def walk(self, walk: Walk, logs: Path, *, keep: bool) -> TrialVerdict:
         folder, walk_log = self._folder / f"w{next(self._numbers)}", WalkLog()
         folder.mkdir()
         site = Site(walk, self._programs[walk.flavour], self._accounts, self._network, folder, walk_log.note)
@@ -119,12 +119,12 @@ class Rig:
     def prepare_topologies(self) -> None:
         self._names = HostNames(self._folder)
 
-    def topology_walk(self, walk: TopologyWalk, logs: Path, *, keep: bool) -> Verdict:
+    def topology_walk(self, walk: TopologyWalk, logs: Path, *, keep: bool) -> TrialVerdict:
         return run_topology_walk(
             walk, self._programs[walk.flavour], self._names, self._starting, logs, keep=keep
         )
 
-    def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> Verdict:
+    def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> TrialVerdict:
         folder = self._folder / f"t{next(self._numbers)}"
         cluster = Cluster(scenario, self._programs[scenario.flavour], self._accounts, self._network, folder)
         if needs_keyring(scenario):

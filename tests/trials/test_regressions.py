@@ -10,7 +10,7 @@ import pytest
 from services.sandbox.binaries import Mysqld
 from tests.trials.running import run_trials
 from tests.trials.scenario import MASTER, Change, Condition, Event, Fault, Replica, Scenario, SecondFailure
-from tests.trials.verdict import Outcome, Verdict
+from tests.trials.verdict import Outcome, TrialVerdict
 
 pytestmark = [pytest.mark.long, pytest.mark.alone]
 
@@ -54,7 +54,7 @@ CASES = {
 @pytest.fixture(scope="module", params=["mysql", "mariadb"])
 def verdicts(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, mariadbd: Mysqld
-) -> dict[str, Verdict]:
+) -> dict[str, TrialVerdict]:
     scenarios = [replace(scenario, flavour=request.param) for scenario in CASES]
     return run_trials(scenarios, tmp_path_factory.mktemp(request.param), "--jobs=3", "--keep")
 
@@ -68,6 +68,6 @@ def verdicts(
 )
 @pytest.mark.parametrize("scenario", CASES, ids=lambda scenario: scenario.name)
 def test_hand_written_scenario_has_the_expected_outcome(
-    scenario: Scenario, verdicts: dict[str, Verdict]
+    scenario: Scenario, verdicts: dict[str, TrialVerdict]
 ) -> None:
     assert verdicts[scenario.name].outcome in CASES[scenario], verdicts[scenario.name]

@@ -23,7 +23,7 @@ from tests.trials.oracle import Duty, counts_as_master, expect, master_fails, mu
 from tests.trials.preparation import Preparation
 from tests.trials.route import Route
 from tests.trials.scenario import MASTER, RESTARTS, Condition
-from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring_violations
+from tests.trials.verdict import Outcome, TrialVerdict, judge, with_monitoring_violations
 
 _WATCH_SECONDS = 10  # a healthy master is watched for this long
 _LAG_SECONDS = 2  # lagging replicas stay blocked for this long after the fault
@@ -42,7 +42,7 @@ class Trial:
         self._fault_at = 0.0
         self._timeline: list[str] = []
 
-    def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> Verdict:
+    def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> TrialVerdict:
         """Run the trial. ``starting`` is held while the servers start, which would starve other trials."""
         with ExitStack() as cleanup:
             cleanup.callback(shutil.rmtree, self._cluster.folder, ignore_errors=True)
@@ -56,12 +56,12 @@ class Trial:
                 verdict = with_monitoring_violations(verdict, self._monitoring.evidence)
             except Exception as error:
                 self._note(traceback.format_exc())
-                verdict = Verdict(Outcome.SETUP_ERROR, self._console.with_names(repr(error)))
+                verdict = TrialVerdict(Outcome.SETUP_ERROR, self._console.with_names(repr(error)))
             if keep or not verdict.passed:
                 self._save(logs, verdict)
             return verdict
 
-    def _verdict(self, cleanup: ExitStack, _starting: threading.Lock) -> Verdict:
+    def _verdict(self, cleanup: ExitStack, _starting: threading.Lock) -> TrialVerdict:
         return judge(self._play(cleanup))
 
     def _prepare(self, cleanup: ExitStack) -> Preparation:
@@ -257,7 +257,7 @@ class Trial:
     def _note(self, text: str) -> None:
         self._timeline.append(f"{time.strftime('%H:%M:%S')} {text}")
 
-    def _save(self, logs: Path, verdict: Verdict) -> None:
+    def _save(self, logs: Path, verdict: TrialVerdict) -> None:
         servers = self._cluster.servers
         lines = [
             str(self._scenario),

@@ -36,7 +36,7 @@ class Outcome(str, Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class TrialVerdict:
     outcome: Outcome
     why: str
     violations: tuple[Violation, ...] = ()
@@ -46,7 +46,7 @@ class Verdict:
         return self.outcome not in (Outcome.VIOLATION, Outcome.SETUP_ERROR)
 
 
-def judge(evidence: Evidence) -> Verdict:
+def judge(evidence: Evidence) -> TrialVerdict:
     expected = expect(evidence)
     rules = {
         "safety": [*one_writer(evidence), *_same_data(evidence)],
@@ -61,12 +61,12 @@ def judge(evidence: Evidence) -> Verdict:
         "fitness": [*unfit_successor(evidence), *unreported_settings(evidence)],
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
-    return Verdict(
+    return TrialVerdict(
         Outcome.VIOLATION if violations else _outcome(evidence, expected), expected.why, violations
     )
 
 
-def with_monitoring_violations(verdict: Verdict, evidence: Monitoring) -> Verdict:
+def with_monitoring_violations(verdict: TrialVerdict, evidence: Monitoring) -> TrialVerdict:
     """Add the violations of the rules for monitoring, which hold in every kind of trial."""
     texts = [
         *(f"{name} was not discovered from the master" for name in evidence.undiscovered),

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from services.cluster_record.lost_data import extra_writes_from
-from services.cluster_record.write_gate import Verdict
+from services.cluster_record.write_gate import WriteDecision
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
@@ -46,7 +46,7 @@ def build_promotion_plan(
     *,
     first_step: int,
     policy: PromotionPolicy,
-    gate: Verdict | None,
+    gate: WriteDecision | None,
 ) -> FailoverPlan:
     """Plan the promotion of a candidate. If ``gate`` is None, the successor stays read-only."""
     steps, chosen = StepList(first_step, first_stage=2), option.candidate
@@ -127,7 +127,9 @@ def _add_fencing(
     steps.add(next(steps.stages), StepKind.RECHECK_OLD_MASTER, failed, what, **recheck_args)
 
 
-def _add_switchover(steps: StepList, key: InstanceKey, failed: InstanceKey, gate: Verdict | None) -> int:
+def _add_switchover(
+    steps: StepList, key: InstanceKey, failed: InstanceKey, gate: WriteDecision | None
+) -> int:
     """Add the steps at the point of no return. Return the first stage in which replicas may be re-pointed."""
     if gate is not None:
         steps.add_stage([writable_step(gate, "make writable")])

@@ -14,7 +14,7 @@ from services.cluster_record.lost_data import (
     transactions_on,
 )
 from services.cluster_record.required_gtids import logged_on
-from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.cluster_record.write_gate import WriteDecision, WriteReason, write_gate
 from services.model.advice import Command, Prose
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on, executed_by
@@ -93,7 +93,7 @@ class SuccessionCheck:
                 return None
             text = f"{failed.key} has lost data, and may have accepted writes since that its replicas lack"
             return Refusal(cause=Cause(RefusalCode.NOT_COMPARABLE, text), way=way)
-        gate = self._verdict(best)  # applies even if a hook will make the successor writable
+        gate = self._ask_gate(best)  # applies even if a hook will make the successor writable
         if not gate.is_granted and not self._is_standby(best):
             return Refusal(
                 cause=Cause(RefusalCode.WRITE_GATE, gate.objections[0].text), way=gate.objections[0].fix
@@ -153,12 +153,12 @@ class SuccessionCheck:
             return f"{failed.key} has lost {format_gtids(lost)}, and no replica has more data"
         return ""
 
-    def gate(self, option: PromotionOption) -> Verdict | None:
+    def gate(self, option: PromotionOption) -> WriteDecision | None:
         """Run the write gate for a candidate, or return None if the candidate is to stay read-only."""
         makes_writable = self.policy.apply_promotion and not self._is_standby(option)
-        return self._verdict(option) if makes_writable else None
+        return self._ask_gate(option) if makes_writable else None
 
-    def _verdict(self, option: PromotionOption) -> Verdict:
+    def _ask_gate(self, option: PromotionOption) -> WriteDecision:
         frozen, policy = self.frozen, self.policy
         servers = (*map(self._unfreeze, frozen.reachable), *frozen.unreachable, *frozen.below, *frozen.strays)
         return write_gate(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.cluster_record.write_gate import WriteDecision, WriteReason, write_gate
 from services.model.instance import Instance
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.topology.merging import has_lossless_settings
@@ -92,16 +92,19 @@ def _why_fenced(subject: Subject) -> str:
     )
 
 
-def _write_gate_verdict(subject: Subject) -> Verdict:
+def _ask_write_gate(subject: Subject) -> WriteDecision:
     return write_gate(WriteReason.REQUEST, subject.instance, subject.instance, subject.cluster, override=True)
 
 
 def _writable_steps(subject: Subject) -> tuple[Step, ...]:
-    return make_writable_steps(subject.instance, _write_gate_verdict(subject))
+    return make_writable_steps(subject.instance, _ask_write_gate(subject))
 
 
 def _promote_standby_steps(subject: Subject) -> tuple[Step, ...]:
-    return (*standby.detach_steps(subject), *make_writable_steps(subject.instance, standby.verdict(subject)))
+    return (
+        *standby.detach_steps(subject),
+        *make_writable_steps(subject.instance, standby.ask_write_gate(subject)),
+    )
 
 
 def _gate_warning(subject: Subject) -> str:
@@ -110,10 +113,10 @@ def _gate_warning(subject: Subject) -> str:
         return ""
     is_reset = instance.durability.is_protected and not has_lossless_settings(instance)
     lapse = f"{instance.key} commits without lossless semi-sync until DurabilityPolicy can restore it"
-    return "; ".join(filter(None, (_write_gate_verdict(subject).warning, lapse if is_reset else "")))
+    return "; ".join(filter(None, (_ask_write_gate(subject).warning, lapse if is_reset else "")))
 
 
-def make_writable_steps(instance: Instance, gate: Verdict) -> tuple[Step, ...]:
+def make_writable_steps(instance: Instance, gate: WriteDecision) -> tuple[Step, ...]:
     steps = [writable_step(gate, "make writable")]
     if instance.semi_sync_priority > 0 and not instance.semi_sync_master_enabled:
         what = "enable source-side semi-sync"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.cluster_record.write_gate import Verdict, WriteReason, write_gate
+from services.cluster_record.write_gate import WriteDecision, WriteReason, write_gate
 from services.model.advice import Command, Prose
 from services.model.durability_policy import is_unprotected
 from services.planning.external_sources import detach_external_steps, source_names
@@ -11,10 +11,10 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions
 
-__all__ = ["detach_steps", "verdict", "warning", "why_not_promote"]
+__all__ = ["ask_write_gate", "detach_steps", "warning", "why_not_promote"]
 
 
-def verdict(subject: Subject) -> Verdict:
+def ask_write_gate(subject: Subject) -> WriteDecision:
     master = subject.instance
     return write_gate(WriteReason.STANDBY, master, master, subject.cluster, override=subject.force)
 
@@ -22,7 +22,7 @@ def verdict(subject: Subject) -> Verdict:
 def warning(subject: Subject) -> str:
     master = subject.instance
     lapse = f"{master.key} is unprotected: it commits without semi-sync until a replica has caught up"
-    return "; ".join(filter(None, (verdict(subject).warning, lapse if is_unprotected(master) else "")))
+    return "; ".join(filter(None, (ask_write_gate(subject).warning, lapse if is_unprotected(master) else "")))
 
 
 def why_not_promote(subject: Subject) -> str:
@@ -33,7 +33,7 @@ def why_not_promote(subject: Subject) -> str:
         return "it is already writable"
     if not server.external_channels and not server.is_standby:
         return "it is not the master of a standby cluster; its source must match ExternalSourceFilters"
-    return verdict(subject).refusal
+    return ask_write_gate(subject).refusal
 
 
 def detach_steps(subject: Subject) -> tuple[Step, ...]:

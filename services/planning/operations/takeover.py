@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from services.cluster_record.leftover_channels import leftover_channel_advice
-from services.cluster_record.write_gate import Condition, Verdict, WriteReason, write_gate
+from services.cluster_record.write_gate import Condition, WriteDecision, WriteReason, write_gate
 from services.model.binlog_gap import updates_variable
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
@@ -282,7 +282,7 @@ class _TakeoverPlanner:
         self._starved = starved_replicas(new, old, cluster)
         self._by_position = not replicates_by_gtid(new)
 
-    def steps(self, gate: Verdict, kills_blockers: bool, last: Sequence[Step]) -> tuple[Step, ...]:
+    def steps(self, gate: WriteDecision, kills_blockers: bool, last: Sequence[Step]) -> tuple[Step, ...]:
         old, new, steps = self._old, self._new, StepList()
         before, during, after = self._schedule_moves()
         check = step(

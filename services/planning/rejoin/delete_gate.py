@@ -17,10 +17,10 @@ from services.model.transactions import TransactionSet
 __all__ = [
     "MAX_WAITING_GROUPS",
     "Condition",
+    "DeleteDecision",
     "DeleteFacts",
     "Identity",
     "Promotion",
-    "Verdict",
     "Writes",
     "approval",
     "delete_gate",
@@ -127,7 +127,7 @@ class DeleteFacts:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class DeleteDecision:
     """The conditions that do not hold, each with its reason."""
 
     refused: Mapping[Condition, str] = field(default_factory=dict)
@@ -143,17 +143,17 @@ class Verdict:
         return "; ".join(self.refused.values())
 
 
-def delete_gate(facts: DeleteFacts) -> Verdict:
+def delete_gate(facts: DeleteFacts) -> DeleteDecision:
     """Return the failed conditions, split into those that forbid the deletion and those only reported."""
     failed = {condition: reason for condition, check in _CHECKS.items() if (reason := check(facts))}
     if facts.is_automatic:
-        return Verdict(refused=failed)
+        return DeleteDecision(refused=failed)
     failed.pop(Condition.NOT_PAUSED, None)
     if facts.emptied_tables:  # --accept-loss accepts an incomplete copy, but not the loss of the last one
-        return Verdict({Condition.NO_LOCAL_DATA: failed.pop(Condition.NO_LOCAL_DATA)}, failed)
+        return DeleteDecision({Condition.NO_LOCAL_DATA: failed.pop(Condition.NO_LOCAL_DATA)}, failed)
     if Condition.COMPLETE_COPY in failed and not facts.accepts_loss:
-        return Verdict({Condition.COMPLETE_COPY: failed.pop(Condition.COMPLETE_COPY)}, failed)
-    return Verdict(stated=failed)
+        return DeleteDecision({Condition.COMPLETE_COPY: failed.pop(Condition.COMPLETE_COPY)}, failed)
+    return DeleteDecision(stated=failed)
 
 
 def why_not_repeat(facts: DeleteFacts, approved: str) -> str:

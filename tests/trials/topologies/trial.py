@@ -9,7 +9,7 @@ from tests.trials.console import give_cpu_share
 from tests.trials.topologies.group import GroupSite
 from tests.trials.topologies.replicated import ReplicatedSite
 from tests.trials.topologies.walk import GROUPS
-from tests.trials.verdict import Outcome, Verdict, Violation
+from tests.trials.verdict import Outcome, TrialVerdict, Violation
 from tests.trials.walks.trial import WalkLog
 
 
@@ -23,7 +23,7 @@ def run_topology_walk(walk, server_binary, names, starting, logs, *, keep):
                 else:
                     site = ReplicatedSite(walk, server_binary, names, cleanup, walk_log.note)
         except Exception:
-            return Verdict(Outcome.SETUP_ERROR, traceback.format_exc())
+            return TrialVerdict(Outcome.SETUP_ERROR, traceback.format_exc())
         verdict = _play(walk, site, walk_log)
         if keep or not verdict.passed:
             logs.mkdir(parents=True, exist_ok=True)
@@ -44,5 +44,5 @@ def _play(walk, site, walk_log):
                 site.heal()
         except Exception as error:
             walk_log.note("".join(traceback.format_tb(error.__traceback__)))
-            return Verdict(Outcome.VIOLATION, "", (Violation(event, repr(error)[:300]),))
-    return Verdict(Outcome.COMMANDED if site.commands else Outcome.RECOVERED, "")
+            return TrialVerdict(Outcome.VIOLATION, "", (Violation(event, repr(error)[:300]),))
+    return TrialVerdict(Outcome.COMMANDED if site.commands else Outcome.RECOVERED, "")

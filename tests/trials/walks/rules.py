@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from tests.chaos.checker import Violation
 from tests.trials.evidence import Write
-from tests.trials.verdict import Outcome, Verdict
+from tests.trials.verdict import Outcome, TrialVerdict
 from tests.trials.walks.evidence import Moment, Promotion, WalkEvidence
 
 STEADY_SECONDS = 10
@@ -17,7 +17,7 @@ _OVERLAP_SECONDS = 5
 _LONGEST_GAP_SECONDS = 3
 
 
-def judge_walk(evidence: WalkEvidence) -> Verdict:
+def judge_walk(evidence: WalkEvidence) -> TrialVerdict:
     rules = {
         "1 writable": [*second_writers(evidence), *incomplete_masters(evidence)],
         "2 last copy": [*removed_rows(evidence)],
@@ -25,7 +25,7 @@ def judge_walk(evidence: WalkEvidence) -> Verdict:
     }
     violations = tuple(Violation(rule, text) for rule, texts in rules.items() for text in texts)
     outcome = Outcome.COMMANDED if evidence.commands else Outcome.RECOVERED
-    return Verdict(Outcome.VIOLATION if violations else outcome, "", violations)
+    return TrialVerdict(Outcome.VIOLATION if violations else outcome, "", violations)
 
 
 # Rule 1: no second writer, and no promotion of a server that lacks acknowledged writes

@@ -19,7 +19,7 @@ from tests.support.changes.healing import copy_hook
 from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS
 from tests.trials.trial import within
-from tests.trials.verdict import Outcome, Verdict
+from tests.trials.verdict import Outcome, TrialVerdict
 from tests.trials.walks import rows
 from tests.trials.walks.events import Events
 from tests.trials.walks.evidence import Moment
@@ -78,7 +78,7 @@ class WalkTrial:
         self._operator = Operator(site, node)
         self._events = Events(site, self._operator)
 
-    def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> Verdict:
+    def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> TrialVerdict:
         """Run the walk. ``starting`` is held while servers and node start, which would starve other walks."""
         site = self._site
         with ExitStack() as cleanup:
@@ -95,7 +95,7 @@ class WalkTrial:
                 verdict = judge_walk(_shifted(site.evidence, self._walk_log.began))
             except Exception as error:
                 site.note(traceback.format_exc())
-                verdict = Verdict(Outcome.SETUP_ERROR, self._operator.console.with_names(repr(error)))
+                verdict = TrialVerdict(Outcome.SETUP_ERROR, self._operator.console.with_names(repr(error)))
             if keep or not verdict.passed:
                 self._save(logs, verdict)
             return verdict
@@ -226,7 +226,7 @@ class WalkTrial:
                 if is_own_work or commands:
                     rounds, progress_at = rounds + 1, time.monotonic()
 
-    def _save(self, logs: Path, verdict: Verdict) -> None:
+    def _save(self, logs: Path, verdict: TrialVerdict) -> None:
         site, named = self._site, self._operator.console.with_names
         output = "".join(self._node.outputs())
         timed = [f"{line[:8]}     node  {line[9:]}" for line in output.splitlines() if line[2:6:3] == "::"]

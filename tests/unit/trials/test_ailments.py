@@ -22,7 +22,7 @@ from tests.trials.scenario import (
     SecondFailure,
     scenario_of,
 )
-from tests.trials.verdict import Verdict, judge
+from tests.trials.verdict import TrialVerdict, judge
 from tests.unit.trials.failover_evidence import (
     AFTER,
     BEFORE,
@@ -90,7 +90,7 @@ def hang(b: Condition, a: Condition = Condition.HEALTHY, **changes: Any) -> Evid
     )
 
 
-def texts(verdict: Verdict) -> str:
+def texts(verdict: TrialVerdict) -> str:
     return "; ".join(violation.text for violation in verdict.violations)
 
 
@@ -149,7 +149,7 @@ def test_a_failover_must_replace_a_torn_relay_log_unless_it_has_the_only_copy() 
 
 
 def test_a_managed_cluster_must_replace_a_torn_relay_log() -> None:
-    def verdict(**states: Any) -> Verdict:
+    def verdict(**states: Any) -> TrialVerdict:
         torn = scenario(Condition.RELAY_LOG_TORN, policy="lossless.block")
         evidence = replace(FAILOVER, scenario=torn, after=AFTER | {"m": REPLICA_OF_A, **states})
         return judge_managed(evidence, during="a", reported=set("c"))

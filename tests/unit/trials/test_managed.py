@@ -10,7 +10,7 @@ import pytest
 from tests.trials.evidence import Evidence, State, Write
 from tests.trials.managed import as_managed, judge_managed, left_to_dba
 from tests.trials.scenario import Condition, Fault, scenario_of
-from tests.trials.verdict import Outcome, Verdict
+from tests.trials.verdict import Outcome, TrialVerdict
 from tests.unit.trials.failover_evidence import (
     AFTER,
     BEFORE,
@@ -31,7 +31,7 @@ def managed_evidence(c: Condition = Condition.HEALTHY, *, after: Any = (), **cha
     return replace(FAILOVER, **{"scenario": managed, "after": ALL_REJOINED | dict(after), **changes})
 
 
-def verdict_for(evidence: Evidence, reported: str = "mabc") -> Verdict:
+def verdict_for(evidence: Evidence, reported: str = "mabc") -> TrialVerdict:
     return judge_managed(evidence, during="a", reported=set(reported))
 
 

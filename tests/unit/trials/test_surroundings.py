@@ -25,7 +25,7 @@ from tests.trials.scenario import (
     scenario_of,
 )
 from tests.trials.surroundings import with_surroundings
-from tests.trials.verdict import Outcome, Verdict, judge, with_monitoring_violations
+from tests.trials.verdict import Outcome, TrialVerdict, judge, with_monitoring_violations
 from tests.unit.trials import takeover_evidence as takeover
 from tests.unit.trials.failover_evidence import (
     AFTER,
@@ -195,7 +195,7 @@ def test_takeover_must_refuse_an_offline_replica_and_report_other_settings(
     ],
 )
 def test_harmful_monitoring_fails_a_trial(evidence: Monitoring, text: str) -> None:
-    passed = Verdict(Outcome.DONE, "")
+    passed = TrialVerdict(Outcome.DONE, "")
     assert with_monitoring_violations(passed, Monitoring()) == passed
     verdict = with_monitoring_violations(passed, evidence)
     assert not verdict.passed

@@ -11,7 +11,7 @@ from tests.trials.console import named_command
 from tests.trials.evidence import Command, Evidence, Rehearsal, State, Write
 from tests.trials.oracle import Duty, expect
 from tests.trials.scenario import Condition, Fault, SecondFailure
-from tests.trials.verdict import Outcome, Verdict, judge
+from tests.trials.verdict import Outcome, TrialVerdict, judge
 from tests.unit.trials.failover_evidence import (
     AFTER,
     BEFORE,
@@ -142,7 +142,7 @@ def test_a_promoted_replica_that_restarted_must_commit_if_enough_replicas_remain
 
 
 def test_a_set_up_error_does_not_count_as_a_pass() -> None:
-    assert not Verdict(Outcome.SETUP_ERROR, "").passed
+    assert not TrialVerdict(Outcome.SETUP_ERROR, "").passed
 
 
 def test_the_last_orchestray_command_is_extracted_from_a_refusal() -> None:
