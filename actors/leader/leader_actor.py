@@ -22,9 +22,9 @@ from actors.logs import configure_logging
 from actors.spec import Configuration, NodeSpec
 from actors.supervision import ORPHAN_SECONDS
 from actors.tasks import Periodic, retry_until_started
+from services.analysis.no_recovery_reasons import OBSERVING
 from services.changes.cluster_view import ClusterView, patient_view
 from services.changes.errors import ChangeInterruptedError, ChangeRefusedError, TryAgainError
-from services.changes.reasons import OBSERVING
 from services.host.process_lock import ProcessLock
 from services.host.tasks import TaskSet
 from services.host.times import utc_now

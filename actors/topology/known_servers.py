@@ -18,6 +18,8 @@ from actors.topology.single_checks import check_once, locate_errant
 from services.config import Settings
 from services.host.timeouts import wait_for
 from services.host.times import add_seconds, utc_now
+from services.inspection.hostnames import look_up, refresh_hostnames
+from services.inspection.memory_survey import read_restart_setup
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.model.poll_reports import FullReport, Report
@@ -37,8 +39,6 @@ from services.monitoring.poll_changes import Changes, confirming_polls
 from services.monitoring.store_sync import StoreSync
 from services.mysql.active_clients import count_active_clients, list_connections
 from services.mysql.errors import MySQLError
-from services.node.hostnames import look_up, refresh_hostnames
-from services.node.memory_survey import read_restart_setup
 from services.planning.setup.model import ServerSetup
 from services.policies.polling import login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
@@ -283,7 +283,7 @@ class KnownServers:
 
     async def update_deposed(self) -> None:
         """Return deposed masters to normal polling once they have rejoined their cluster."""
-        ended = await self.store_sync.clusters.record_external_changes(self.now())
+        ended = await self.store_sync.outside_changes.record(self.now())
         if ended:
             await self.polling.probes.renew(ended)
 
@@ -295,7 +295,7 @@ class KnownServers:
         await self.polled({old, new}, since=now, until=now + _FRESH_POLL_SECONDS)
         topology = self.now()
         try:
-            why = await self.store_sync.clusters.follow_promotion(
+            why = await self.store_sync.outside_changes.follow_promotion(
                 topology.instances[old], topology.instances[new], topology
             )
         except StoreError as error:

@@ -28,6 +28,9 @@ from services.config import ConfigurationError, Settings, changed_keys
 from services.config.credentials import Credentials
 from services.healing.reinstalled_servers import untag_reinstalled
 from services.host.times import utc_now
+from services.inspection.login_checks import LoginChecks
+from services.inspection.memory_losses import MemoryLosses
+from services.inspection.readiness_tests import ReadinessTests
 from services.leadership.replicated_store.store import Propose, make_replicated_store
 from services.model.instance import CheckOutcome
 from services.model.keys import NO_KEY, InstanceKey
@@ -42,9 +45,6 @@ from services.node.finding_webhooks import FindingWebhooks
 from services.node.health_warnings import collect_warnings
 from services.node.leader_handover import LeaderHandover
 from services.node.log_copies import LogForwarder
-from services.node.login_checks import LoginChecks
-from services.node.memory_losses import MemoryLosses
-from services.node.readiness_tests import ReadinessTests
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_files
 from services.node.verdicts import read_stored_blockers

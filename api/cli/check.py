@@ -16,6 +16,11 @@ from typing import Any
 from api.wire.rehearsals import cluster_outlook_to_wire
 from services.analysis import AnalysisCode
 from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for
+from services.inspection.memory_survey import memory_notes
+from services.inspection.pool_survey import pool_problems
+from services.inspection.rewind_survey import rewind_notes
+from services.inspection.setup_survey import SetupPlan, read_setup_plan
+from services.inspection.survey import survey
 from services.model.advice import commands_of
 from services.model.cluster import Cluster
 from services.model.escaping import one_line
@@ -27,13 +32,8 @@ from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
-from services.node.memory_survey import memory_notes
-from services.node.pool_survey import pool_problems
-from services.node.rewind_survey import rewind_notes
 from services.node.security_review import Weakness, review_security
-from services.node.setup_survey import SetupPlan, read_setup_plan
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
-from services.node.survey import survey
 from services.node.verdicts import survey_verdict
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.planning.setup.model import Action, SetupStep

@@ -9,8 +9,8 @@ from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import read_router, route
+from services.analysis.families import family_of
 from services.config.addresses import parse_listen_address
-from services.node.routine_work import family_of
 
 __all__ = ["reads"]
 

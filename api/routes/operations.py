@@ -20,6 +20,7 @@ from api.wire.instances import INSTANCE_TYPE
 from api.wire.json_types import InstanceCoordinates, Key, Takeover
 from api.wire.operations import Plan, plan_to_wire
 from api.wire.recoveries import recovery_to_wire
+from services.analysis.families import family_of
 from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance
@@ -28,7 +29,6 @@ from services.model.request_errors import LoginRefusedError
 from services.model.topology.equivalent_places import equivalent_coordinates
 from services.model.topology.tree import Cluster
 from services.mysql.privileges import PASSWORD_PLACEHOLDER, new_server_statements
-from services.node.routine_work import family_of, retire
 from services.planning.operations.control import CONTROLS
 from services.planning.operations.kinds import TAKEOVERS, kind_of
 from services.planning.operations.request import OperationRequest
@@ -40,6 +40,7 @@ from services.planning.rejoin.rebuild import ACCEPTS_LOSS, REBUILD
 from services.planning.rejoin.rewind import REWIND
 from services.planning.step_kinds import MOVING
 from services.policies.polling import login
+from services.routine.draining import retire
 from services.views.overview import build_short_names
 from services.views.plans import describe_for_dialog
 

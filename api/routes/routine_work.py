@@ -11,10 +11,12 @@ from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter
 from api.routes.routing import read_router, route
 from api.wire.restart_plans import RollingRestart, restart_plan_to_wire
+from services.analysis.families import family_of
 from services.changes.patience import patiently
 from services.config import settings_for
 from services.host.times import utc_now, validate_timestamp
-from services.node import routine_work
+from services.routine import draining
+from services.routine.restart_plans import master_at, restart_plan
 
 __all__ = ["reads"]
 
@@ -37,13 +39,13 @@ async def rolling_restart(call: ToCall, hint: str) -> Response:
         since = call.query("since") and validate_timestamp(call.query("since"))
     except ValueError as error:
         raise BadRequestError(f"since: {error}") from None
-    family = routine_work.family_of(call.topology, call.cluster(hint).master_key)
+    family = family_of(call.topology, call.cluster(hint).master_key)
     master = family.cluster.master_key
     await patiently(partial(node.poll, master, tuple(server.key for server in family.servers(call.topology))))
     now = utc_now()
-    former_master = await routine_work.master_at(node, family, since) if since else master
+    former_master = await master_at(node, family, since) if since else master
     setup = await node.read_setup(master) if call.flag("start") else None
-    plan, cluster, topology = await routine_work.restart_plan(node, master, since, setup)
+    plan, cluster, topology = await restart_plan(node, master, since, setup)
     settings = settings_for(call.settings, cluster.name, cluster.alias)
     reply = restart_plan_to_wire(
         plan,
@@ -61,5 +63,5 @@ async def rolling_restart(call: ToCall, hint: str) -> Response:
 async def await_readers(call: ToCall, host: str, port: str) -> Response:
     """Wait up to 20 s for the clients of a downtimed server to leave, and return how many still use it."""
     key = call.server(host, port).key
-    count = await routine_work.await_readers(call.node, key)
+    count = await draining.await_readers(call.node, key)
     return call.ok(f"Active clients on {key}: {count}", count)

@@ -13,10 +13,11 @@ from services.cluster_record.lost_data import is_recorded_server, is_second_writ
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Member, Role, WriteState
+from services.model.request_errors import UnknownInstanceError
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["Family", "families_of", "is_newcomer"]
+__all__ = ["Family", "families_of", "family_of", "is_newcomer"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,3 +94,11 @@ def _still_belongs(root: Instance, member: Member, master: Instance, is_alone: b
     is_recent = master.is_last_check_valid and not member.has_left  # later, it is a cluster of its own
     is_same = is_recorded_server(root, member, master.cluster_record)
     return is_second_writer(root, member, master) or (is_recent and is_same)
+
+
+def family_of(topology: Topology, key: InstanceKey) -> Family:
+    """Return the cluster of a server, also if it is an old master. Raises UnknownInstanceError."""
+    for family in families_of(topology):
+        if any(key in tree.instance_keys for tree in family.trees):
+            return family
+    raise UnknownInstanceError(f"Cannot read instance: {key}")

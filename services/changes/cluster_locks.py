@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import TRANSITIONS, ClusterStates, Hold, State
 from services.changes.errors import ClusterLockedError
-from services.changes.reasons import NoRecoveryReason
 from services.host.times import utc_now
 from services.model.keys import NO_KEY, InstanceKey
 

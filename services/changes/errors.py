@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from services.changes.reasons import NoRecoveryReason
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 
 __all__ = ["ChangeInterruptedError", "ChangeRefusedError", "ClusterLockedError", "TryAgainError"]
 

@@ -22,6 +22,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from services.analysis.no_recovery_reasons import OBSERVING, NoRecoveryReason, blocked_by
 from services.analysis.outdated_polls import evidence_for
 from services.changes.change import Change, ChangeObserver, ChangeRun, Conclusion, Registration, Resume
 from services.changes.client_traffic import Clients
@@ -36,7 +37,6 @@ from services.changes.journal.explanation import RECORD_KIND, record_to_json
 from services.changes.journal.plans import read_plans
 from services.changes.journal.reply_warning import WARNING_KIND
 from services.changes.journal.store_journal import StoreJournal
-from services.changes.reasons import OBSERVING, NoRecoveryReason, blocked_by
 from services.changes.results import ChangeResult
 from services.changes.step_errors import ExecutionError
 from services.cluster_record.lost_data import describe_data_loss, master_before_data_loss

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from services.analysis.no_recovery_reasons import observe_only_reason
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.failed_reconnects import with_failed_reconnects
-from services.changes.reasons import observe_only_reason
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
 from services.model.advice import Advice

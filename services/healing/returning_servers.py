@@ -7,11 +7,11 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+from services.analysis.no_recovery_reasons import observe_only_reason
 from services.changes.cluster_view import ClusterView, patient_view
 from services.changes.environments import dry_run_environment
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.deposed import fence_deposed
-from services.changes.reasons import observe_only_reason
 from services.changes.runner import ChangeRunner
 from services.changes.steps.fencing import is_fenced
 from services.changes.steps.replication_account import ReplicationAccount

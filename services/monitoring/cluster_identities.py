@@ -18,13 +18,8 @@ from operator import attrgetter
 import structlog
 
 from services.cluster_record.external_changes import (
-    find_adopting_master,
-    has_rejoined,
-    is_replaced_by,
     may_yet_be_promoted,
-    successor_of,
 )
-from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -36,7 +31,6 @@ from services.monitoring.empty_clusters import EmptyClusters
 from services.monitoring.inventory import Inventory
 from services.store.clusters import StoredCluster
 from services.store.errors import StoreError
-from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
 __all__ = ["ClusterIdentities", "StoredClusters", "deposed_by_others"]
@@ -83,28 +77,27 @@ class ClusterIdentities:
         self._inventory = inventory
         self._event = event
         self._save_polls = save_polls
-        self._records: dict[str, StoredCluster] = {}
-        self._deposed: tuple[DeposedMaster, ...] = ()
+        self.records: dict[str, StoredCluster] = {}
+        self.deposed: tuple[DeposedMaster, ...] = ()
         self._indexed: tuple[object, frozenset[InstanceKey]] = None, frozenset()
         self._assumed: dict[DeposedMaster, float] = {}  # deposals that are not stored, and when they expire
-        self._superseded: set[str] = set()  # the ids of the records that `_publish` last left out
-        self._aliases = ClusterAliases(store, event)
+        self._superseded: set[str] = set()  # the ids of the records that `publish` last left out
+        self.aliases = ClusterAliases(store, event)
         self._empty = EmptyClusters()
-        self._recovered_at: dict[str, float] = {}  # by cluster id; infinite until the recovery has ended
+        self.recovered_at: dict[str, float] = {}  # by cluster id; infinite until the recovery has ended
         self._promotions = 0
-        self._imported: set[InstanceKey] = set()  # deposed only once, so `end-deposal` is not undone
-        self._changing = asyncio.Lock()
+        self.changing = asyncio.Lock()
 
     @property
     def deposed_keys(self) -> frozenset[InstanceKey]:
         """Cached, because each check for outside promotions asks once for every cluster."""
-        if self._indexed[0] is not self._deposed:
-            self._indexed = self._deposed, frozenset(deposed.key for deposed in self._deposed)
+        if self._indexed[0] is not self.deposed:
+            self._indexed = self.deposed, frozenset(deposed.key for deposed in self.deposed)
         return self._indexed[1]
 
     def deposed_to_recheck(self, now: str) -> frozenset[InstanceKey]:
         """Return the deposed masters to which a connection is still attempted on every heartbeat."""
-        return frozenset(deposed.key for deposed in self._deposed if deposed.until > now)
+        return frozenset(deposed.key for deposed in self.deposed if deposed.until > now)
 
     # reading from the store
 
@@ -116,25 +109,25 @@ class ClusterIdentities:
             records = await self._store.clusters.load()
             deposed = await self._store.clusters.deposed_masters()
         if not self.is_leader:
-            await self._aliases.read()
+            await self.aliases.read()
         return StoredClusters(records, deposed, promotions)
 
     def take_over(self, stored: StoredClusters, *, report: bool) -> None:
         """Apply the records unless they predate a promotion. If ``report`` is set, announce promotions."""
         if stored.promotions != self._promotions:
             return
-        before = _replaced(self._deposed, self._records.values())
-        self._deposed = (*stored.deposed, *self._still_assumed(stored))
+        before = _replaced(self.deposed, self.records.values())
+        self.deposed = (*stored.deposed, *self._still_assumed(stored))
         known = (
-            self._records if self.is_leader else {}
+            self.records if self.is_leader else {}
         )  # the leader deletes explicitly; others mirror the store
-        self._records = {**known, **{record.id: record for record in stored.records}}
+        self.records = {**known, **{record.id: record for record in stored.records}}
         if not self.is_leader:
             replaced = _replaced(stored.deposed, stored.records) - before
             fresh = [deposed for deposed in stored.deposed if deposed.key in replaced]
             self._apply_promotions(fresh)
             self._report_promotions(fresh if report else ())
-        self._publish()
+        self.publish()
 
     def _still_assumed(self, stored: StoredClusters) -> tuple[DeposedMaster, ...]:
         """Return the old masters that a takeover has neither attached nor deposed yet.
@@ -145,41 +138,41 @@ class ClusterIdentities:
         self._assumed = {
             entry: until
             for entry, until in self._assumed.items()
-            if entry in self._deposed and entry.key not in settled and time.monotonic() < until
+            if entry in self.deposed and entry.key not in settled and time.monotonic() < until
             if (server := self._inventory.instances.get(entry.key)) is not None and not server.is_replica
         }
         return tuple(self._assumed)
 
     def apply_promotions(self) -> None:
         """Apply recorded promotions to the inventory, because stored poll results may predate them."""
-        self._apply_promotions(self._deposed)
+        self._apply_promotions(self.deposed)
 
     def mark_all_unsaved(self) -> None:
         """Drop the cached records so that they are written again, because the store has lost data."""
-        self._records = {}
-        self._aliases.mark_all_unsaved()
+        self.records = {}
+        self.aliases.mark_all_unsaved()
 
     def _apply_promotions(self, deposed: Iterable[DeposedMaster]) -> None:
         for old_master in deposed:
-            record = self._records.get(old_master.cluster_id)
+            record = self.records.get(old_master.cluster_id)
             if record is not None:
                 self._inventory.promoted(record.master_key, old_master.key)
 
     def _report_promotions(self, deposed: Iterable[DeposedMaster]) -> None:
         """Emit events for promotions performed by another node, whose log has the details."""
         for old_master in deposed:
-            record = self._records.get(old_master.cluster_id)
+            record = self.records.get(old_master.cluster_id)
             if record is not None:
                 message = f"{record.master_key} was promoted to replace {old_master.key}"
                 self._event("recovery", message, record.master_key, "")
 
-    # updates made by the leader
+    # updates made by the leader; those that follow other tools are decided by `OutsideChanges`
 
     async def identify(self, topology: Topology) -> None:
         """Assign an identity to each cluster that has none and whose master has been polled."""
-        async with self._changing:  # concurrent reports must not create two identities for one cluster
+        async with self.changing:  # concurrent reports must not create two identities for one cluster
             roots = roots_without_identity(topology) if self.is_leader else ()
-            identified = {record.master_key for record in self._records.values()} if roots else set()
+            identified = {record.master_key for record in self.records.values()} if roots else set()
             new = [
                 root
                 for root in roots
@@ -194,15 +187,15 @@ class ClusterIdentities:
             for root in new:
                 try:
                     record = StoredCluster(id=secrets.token_hex(16), master_key=root)
-                    self._records[record.id] = await self._store.clusters.create(record)
+                    self.records[record.id] = await self._store.clusters.create(record)
                 except StoreError as error:
                     _log.warning("failed to store a cluster identity", cluster=str(root), reason=str(error))
                     return
-            self._publish()
+            self.publish()
 
-    async def _record_failover(self, cluster_id: str, old: Instance, master: InstanceKey) -> None:
+    async def record_failover(self, cluster_id: str, old: Instance, master: InstanceKey) -> None:
         """Move the cluster's identity and alias to the new master, and mark the old master as deposed."""
-        record, now = self._records.get(cluster_id), utc_now()
+        record, now = self.records.get(cluster_id), utc_now()
         if record is None or record.master_key not in (old.key, master):
             return
         deposed = deposed_by_others(cluster_id, old)
@@ -210,207 +203,45 @@ class ClusterIdentities:
         if not await self._store.clusters.follow_failover(deposed, master=master, expected=record.master_key):
             return  # orchestray's own promotion was recorded first
         self._promotions += 1
-        self._records[cluster_id] = replace(record, master_key=master, promoted_at=now)
-        others = (entry for entry in self._deposed if (entry.cluster_id, entry.key) != (cluster_id, master))
-        self._deposed = (*others, deposed)
+        self.records[cluster_id] = replace(record, master_key=master, promoted_at=now)
+        others = (entry for entry in self.deposed if (entry.cluster_id, entry.key) != (cluster_id, master))
+        self.deposed = (*others, deposed)
         self._inventory.ignore_stopped_channel(master, old.key)
-        self._publish()
+        self.publish()
         await self._end_lost_downtime(master)
         message = f"{master} was promoted manually or by another tool; the old master {old.key} is deposed"
         await self._store.audit.add(AuditEntry(at=now, type="cluster", instance=master, message=message))
         self._event("cluster", message, master, str(master))
 
-    async def _record_imported_failovers(self, topology: Topology) -> None:
-        """Depose the old masters of imported orchestrator failovers, as long as their downtime lasts."""
-        for old in [topology.instances.get(key) for key in self._inventory.registered]:
-            if (
-                old is None
-                or old.downtime_reason != LOST_IN_RECOVERY
-                or old.is_replica
-                or old.key in self.deposed_keys
-            ):
-                continue
-            recoveries = await self._store.recoveries.page(RecoveryFilter(instance=old.key), now=utc_now())
-            cluster = topology.cluster_of(recoveries[0].successor_key) if recoveries else None
-            if (
-                cluster is None
-                or recoveries[0].term
-                or cluster.id not in self._records
-                or old.key in cluster.instance_keys
-            ):
-                continue
-            master = topology.instances.get(cluster.master_key)
-            if master is None or old.key in self._imported or not is_replaced_by(topology, old, master):
-                continue
-            self._imported.add(old.key)
-            own = self._find_by_master(old.key)
-            if own is not None:
-                await self._forget(self._records[cluster.id], f"its master has replaced {old.key}")
-            await self._record_failover(own.id if own else cluster.id, old, master.key)
+    def find_by_master(self, master: InstanceKey) -> StoredCluster | None:
+        return next((record for record in self.records.values() if record.master_key == master), None)
 
-    async def record_external_changes(self, topology: Topology) -> frozenset[InstanceKey]:
-        """Record changes made outside orchestray, such as a new master or a deposed master that rejoined.
+    async def inherit_deposed(
+        self, cluster_id: str, master: InstanceKey, old_masters: Iterable[DeposedMaster]
+    ) -> None:
+        """Keep fencing the old masters of a cluster that has become part of this one."""
+        for deposed in (replace(entry, cluster_id=cluster_id) for entry in old_masters):
+            if await self._store.clusters.follow_failover(deposed, master=master, expected=master):
+                self.deposed = (*self.deposed, deposed)
+        self.publish()
 
-        Return the servers that became deposed or stopped being deposed.
-        """
-        if not self.is_leader:
-            return frozenset()
-        async with self._changing:  # concurrent calls must not record a change twice
-            before, has_new_aliases = self._deposed, self._aliases.take_over(topology)
-            try:
-                await self._record_external_changes(topology)
-                await self._aliases.save(topology)
-            except StoreError as error:
-                _log.warning("failed to store external cluster changes", reason=str(error))
-            if self._deposed != before or has_new_aliases:
-                self._publish()
-            return frozenset(deposed.key for deposed in set(before) ^ set(self._deposed))
-
-    async def _record_external_changes(self, topology: Topology) -> None:
-        await self._record_imported_failovers(topology)
-        for cluster_id in [name for name, at in self._recovered_at.items() if at == math.inf]:
-            if not await self._is_recovering(cluster_id):
-                self._recovered_at[cluster_id] = topology.now
-        for cluster_id in list(self._records):
-            await self._follow_outside_promotion(cluster_id, topology)
-        await self._end_deposals(topology)
-        for record in self._superseded_records():
-            await self._forget(record, "its master was promoted in another cluster")
-        for record in list(self._records.values()):
-            if self._has_merged(record, topology):
-                await self._forget(record, "its master has become a replica in another cluster")
-
-    async def _follow_outside_promotion(self, cluster_id: str, topology: Topology) -> None:
-        record = self._records.get(cluster_id)
-        old = topology.instances.get(record.master_key) if record is not None else None
-        new = successor_of(old, topology, self.deposed_keys) if old is not None else None
-        if record is None or old is None or new is None:
-            return
-        if new.key in self.deposed_keys:
-            await self._reinstate_fenced(record, new, old)
-            return
-        cluster = topology.cluster_of(old.key) if old.cluster_name != new.cluster_name else None
-        if cluster is not None and self._inventory.polls.awaiting_first_poll(cluster, topology, topology.now):
-            return  # a replica that is still unpolled may yet turn out to follow the old master
-        # orchestray's own promotions keep the channel at first.
-        is_ours = new.is_replica and await self._is_recovering(cluster_id)
-        if not is_ours and self._may_claim(record, old, new):
-            await self._replace_master(record, old, new)
-
-    def _may_claim(self, record: StoredCluster, old: Instance, new: Instance) -> bool:
-        """Return whether the new master belongs to this cluster, rather than to another one."""
-        own = self._find_by_master(new.key)
-        if own is not None and (own.alias or own.promoted_at):  # it heads an established cluster
-            return False
-        if old.cluster_record.member(new.key) is not None:
-            return True
-        # A detached replica has a cluster of its own, which must not claim a master that it merely follows.
-        entries = (other.member(new.key) for other in self._inventory.cluster_records.records.values())
-        is_listed = any(entry is not None and not entry.has_left for entry in entries)
-        return old.cluster_name != new.cluster_name or (old.cluster_id == record.id and not is_listed)
-
-    async def _reinstate_fenced(self, record: StoredCluster, former: Instance, master: Instance) -> None:
-        """Make a deposed master the master again. If it is writable, the Leader decides before it fences."""
-        is_fenced = former.read_only and any(
-            (entry.cluster_id, entry.key) == (record.id, former.key) and entry.seen_again_at
-            for entry in self._deposed
-        )
-        # A promotion removes the old channel last, so only a later poll of the successor counts.
-        is_current = master.seen_at > self._recovered_at.get(record.id, 0)
-        if is_fenced and is_current and not await self._is_recovering(record.id):
-            await self._change_master(record, former.key)
-
-    async def _end_deposals(self, topology: Topology) -> None:
-        for deposed in self._deposed:
-            record = self._records.get(deposed.cluster_id)
-            if record is None or not deposed.seen_again_at:  # fence it and report its data loss first
-                continue
-            if has_rejoined(topology, deposed.key, record.master_key):
-                await self._record_rejoin(deposed, record.master_key)
-            elif adopter := find_adopting_master(topology, deposed.key, record.id):
-                await self._record_rejoin(deposed, adopter)  # or it would be fenced if promoted there
-
-    async def _is_recovering(self, cluster_id: str) -> bool:
-        running = await self._store.journal.open_recoveries()
-        return any(item.recovery.analysis_entry.cluster_id == cluster_id for item in running)
-
-    async def follow_promotion(self, old: Instance, new: Instance, topology: Topology) -> str:
-        """Record a promotion confirmed by an operator, or return why it is refused. Raises StoreError."""
-        async with self._changing:
-            record, followed = self._find_by_master(old.key), self._find_by_master(new.key)
-            former = (entry.cluster_id for entry in self._deposed if entry.key == old.key)
-            if record is None and followed is not None and followed.id in former:
-                return ""  # the polls have shown the promotion first
-            if why := why_cannot_follow_promotion(old, new, topology):
-                return why
-            if record is not None and self.is_leader:
-                await self._reinstate(new, old, topology)
-                await self._replace_master(record, old, new)
-                if self._records[record.id].master_key == new.key:
-                    return ""
-            return f"the cluster of {old.key} has just changed: check its master, then try again"
-
-    async def _reinstate(self, new: Instance, old: Instance, topology: Topology) -> None:
-        """Stop fencing ``new`` for a cluster whose master a restore has made a replica below ``old``."""
-        for deposed in [entry for entry in self._deposed if entry.key == new.key]:
-            record = self._records.get(deposed.cluster_id)
-            if record is not None and has_rejoined(topology, record.master_key, old.key):
-                await self._change_master(record, new.key)
-
-    def _find_by_master(self, master: InstanceKey) -> StoredCluster | None:
-        return next((record for record in self._records.values() if record.master_key == master), None)
-
-    async def _replace_master(self, record: StoredCluster, old: Instance, new: Instance) -> None:
-        own = self._find_by_master(new.key)
-        inherited = [deposed for deposed in self._deposed if own is not None and deposed.cluster_id == own.id]
-        if own is not None:
-            await self._forget(own, f"its master has replaced {old.key}")
-        if old.cluster_name == new.cluster_name and (old.is_replica or new.master_key != old.key):
-            await self._change_master(record, new.key)
-        else:
-            await self._record_failover(record.id, old, new.key)
-        for deposed in (replace(entry, cluster_id=record.id) for entry in inherited if entry.key != old.key):
-            if await self._store.clusters.follow_failover(deposed, master=new.key, expected=new.key):
-                self._deposed = (*self._deposed, deposed)
-        self._publish()
-
-    def _superseded_records(self) -> list[StoredCluster]:
+    def superseded_records(self) -> list[StoredCluster]:
         """Return the records whose master joined another cluster as a replica and was promoted there."""
         latest = {
             deposed.cluster_id: deposed.deposed_at
-            for deposed in sorted(self._deposed, key=attrgetter("deposed_at"))
+            for deposed in sorted(self.deposed, key=attrgetter("deposed_at"))
         }
         ordered = sorted(
-            self._records.values(), key=lambda record: (latest.get(record.id, record.promoted_at), record.id)
+            self.records.values(), key=lambda record: (latest.get(record.id, record.promoted_at), record.id)
         )
         current = {record.master_key: record for record in ordered}
         return [record for record in ordered if current[record.master_key] is not record]
 
-    def _has_merged(self, record: StoredCluster, topology: Topology) -> bool:
-        """Return whether the record is obsolete because its master is a leaf replica in another cluster.
-
-        Such a record would claim the other cluster if the server were promoted or deposed there. A record
-        with an alias or a past promotion is kept, in case the clusters are split again.
-        """
-        cluster = topology.cluster_of(record.master_key)
-        if (
-            cluster is None
-            or cluster.id == record.id
-            or cluster.is_fragment
-            or record.alias
-            or record.promoted_at
-        ):
-            return False
-        if topology.instances[record.master_key].follows_group_primary:
-            return True
-        is_leaf = not topology.replicas_of(record.master_key)
-        return is_leaf and has_rejoined(topology, record.master_key, cluster.master_key)
-
-    async def _record_rejoin(self, deposed: DeposedMaster, master: InstanceKey) -> None:
+    async def record_rejoin(self, deposed: DeposedMaster, master: InstanceKey) -> None:
         message = f"{deposed.key} replicates from {master} and is read-only: it is no longer deposed"
         await self._store.clusters.rejoined(deposed.cluster_id, deposed.key)
         self._promotions += 1  # keeps a read that is in progress from restoring the entry
-        self._deposed = tuple(entry for entry in self._deposed if entry != deposed)
+        self.deposed = tuple(entry for entry in self.deposed if entry != deposed)
         await self._store.audit.add(  # written first, because the event's consumers may read the audit log
             AuditEntry(at=utc_now(), type="deposed", instance=deposed.key, message=message)
         )
@@ -424,7 +255,7 @@ class ClusterIdentities:
             entry = AuditEntry(at=utc_now(), type="end-downtime", instance=master, message=message)
             await self._store.registrations.end_downtime(master, entry)
 
-    async def _change_master(self, record: StoredCluster, master: InstanceKey) -> None:
+    async def change_master(self, record: StoredCluster, master: InstanceKey) -> None:
         now = utc_now()
         await self._save_polls()
         if not await self._store.clusters.change_master(
@@ -432,11 +263,11 @@ class ClusterIdentities:
         ):
             return
         self._promotions += 1
-        self._records[record.id] = replace(record, master_key=master, promoted_at=now)
-        self._deposed = tuple(
-            entry for entry in self._deposed if (entry.cluster_id, entry.key) != (record.id, master)
+        self.records[record.id] = replace(record, master_key=master, promoted_at=now)
+        self.deposed = tuple(
+            entry for entry in self.deposed if (entry.cluster_id, entry.key) != (record.id, master)
         )
-        self._publish()
+        self.publish()
         await self._end_lost_downtime(master)
         message = f"{master} is the new master; the old master {record.master_key} is now its replica"
         if (known := self._inventory.instances.get(master)) is not None and known.in_group:
@@ -447,34 +278,34 @@ class ClusterIdentities:
     def promoted(self, cluster_id: str, failed: InstanceKey, successor: InstanceKey) -> None:
         """Apply an already stored promotion in memory, without waiting for the next synchronization."""
         self._promotions += 1
-        self._recovered_at[cluster_id] = math.inf
-        record = self._records.get(cluster_id) or StoredCluster(id=cluster_id, master_key=failed)
-        self._records[cluster_id] = replace(record, master_key=successor)
+        self.recovered_at[cluster_id] = math.inf
+        record = self.records.get(cluster_id) or StoredCluster(id=cluster_id, master_key=failed)
+        self.records[cluster_id] = replace(record, master_key=successor)
         if failed not in self.deposed_keys:
             deposed = DeposedMaster(
                 cluster_id=cluster_id, key=failed, deposed_at=utc_now(), until="", term=0, recovery_uid=""
             )
-            self._deposed = (*self._deposed, deposed)
+            self.deposed = (*self.deposed, deposed)
             self._assumed[deposed] = time.monotonic() + _ATTACH_SECONDS
         self._inventory.promoted(successor, failed)
         rivals = (other for other in self._inventory.identities_of(successor) if other.id != cluster_id)
         if self._superseded or any(rivals):
-            self._publish()  # the promotion may change which of two records with one master is current
+            self.publish()  # the promotion may change which of two records with one master is current
         else:
-            own = (entry.key for entry in self._deposed if entry.cluster_id == cluster_id)
-            self._inventory.set_identity(self._identity_of(self._records[cluster_id], own))
+            own = (entry.key for entry in self.deposed if entry.cluster_id == cluster_id)
+            self._inventory.set_identity(self._identity_of(self.records[cluster_id], own))
 
     async def rename_master(self, before: InstanceKey, key: InstanceKey) -> None:
         """Update the records of a master that has been renamed. Raises StoreError."""
         now = utc_now()
         try:
-            for record in list(self._records.values()):
+            for record in list(self.records.values()):
                 if record.master_key == before and await self._store.clusters.change_master(
                     record.id, expected=before, master=key, at=now
                 ):
-                    self._records[record.id] = replace(record, master_key=key, promoted_at=now)
+                    self.records[record.id] = replace(record, master_key=key, promoted_at=now)
         finally:
-            self._publish()
+            self.publish()
 
     async def forget_empty(self, now: float, seconds: float) -> None:
         """On the leader, remove the clusters that have had no servers for ``seconds``. Raises StoreError."""
@@ -482,36 +313,36 @@ class ClusterIdentities:
             self._empty.reset()
             return
         topology = self._inventory.topology(now)
-        for record in self._empty.over(self._records.values(), topology, now, seconds):
-            await self._forget(record, "it has no known servers")
+        for record in self._empty.over(self.records.values(), topology, now, seconds):
+            await self.forget(record, "it has no known servers")
 
     async def clear_deposed_masters(self, cluster_id: str) -> None:
         """Stop fencing the old masters of a cluster that an operator has removed. Raises StoreError."""
-        for deposed in [deposed for deposed in self._deposed if deposed.cluster_id == cluster_id]:
+        for deposed in [deposed for deposed in self.deposed if deposed.cluster_id == cluster_id]:
             await self._store.clusters.rejoined(cluster_id, deposed.key)
             self._promotions += 1  # keeps a read that is in progress from restoring the entry
-            self._deposed = tuple(other for other in self._deposed if other != deposed)
-        self._publish()
+            self.deposed = tuple(other for other in self.deposed if other != deposed)
+        self.publish()
 
-    async def _forget(self, record: StoredCluster, why: str) -> None:
+    async def forget(self, record: StoredCluster, why: str) -> None:
         await self._store.clusters.forget(record.id)
-        await self._aliases.forget(record.id)
+        await self.aliases.forget(record.id)
         self._promotions += 1  # keeps a read that is in progress from restoring the record
-        self._records.pop(record.id, None)
-        self._deposed = tuple(entry for entry in self._deposed if entry.cluster_id != record.id)
+        self.records.pop(record.id, None)
+        self.deposed = tuple(entry for entry in self.deposed if entry.cluster_id != record.id)
         message = f"cluster {record.alias or record.master_key} was removed: {why}"
         await self._store.audit.add(AuditEntry(at=utc_now(), type="forget-cluster", message=message))
         self._event("forgotten", message, NO_KEY, "")
-        self._publish()
+        self.publish()
 
-    def _publish(self) -> None:
+    def publish(self) -> None:
         deposed: defaultdict[str, set[InstanceKey]] = defaultdict(set)
-        for old_master in self._deposed:
+        for old_master in self.deposed:
             deposed[old_master.cluster_id].add(old_master.key)
-        self._superseded = {record.id for record in self._superseded_records()}
+        self._superseded = {record.id for record in self.superseded_records()}
         self._inventory.set_identities(
             self._identity_of(record, deposed.get(record.id, ()))
-            for record in self._records.values()
+            for record in self.records.values()
             if record.id not in self._superseded
         )
 
@@ -520,7 +351,7 @@ class ClusterIdentities:
             id=record.id,
             master_key=record.master_key,
             alias=record.alias,
-            current_alias=self._aliases.of(record.id),
+            current_alias=self.aliases.of(record.id),
             domain=record.domain,
             deposed=frozenset(deposed),
         )

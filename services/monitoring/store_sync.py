@@ -34,6 +34,7 @@ from services.monitoring.instance_writer import InstanceWriter
 from services.monitoring.inventory import Inventory
 from services.monitoring.lost_server_downtimes import update_lost_downtimes
 from services.monitoring.measuring.samples import Samples
+from services.monitoring.outside_changes import OutsideChanges
 from services.store.attribute_records import DECLINED_REPAIRS, LOGIN_TESTS
 from services.store.errors import StoreError
 from services.store.exposures import read_exposures
@@ -78,6 +79,7 @@ class StoreSync:
         self._event = event
         self._writer = InstanceWriter(store.instances, self.measured.flush, in_raft=in_raft)
         self.clusters = ClusterIdentities(store, inventory, event, self._writer.queue.flush)
+        self.outside_changes = OutsideChanges(self.clusters, store, inventory)
         store.database.on_transaction = self.measured.query
         self._reading = asyncio.Lock()
         self._proposing = asyncio.Lock()

@@ -12,27 +12,17 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.monitoring.inventory import Inventory
+from services.policies.features import REJOINING_POLICIES, rebuild_features, rewind_features
 
-__all__ = ["missing_feature_grants", "rebuild_features", "rewind_features"]
+__all__ = ["missing_feature_grants"]
 
-_REJOINING = ("auto", "rebuild")
 _ACCOUNT = "the account of MySQLTopologyUser"
-
-
-def rebuild_features(settings: Settings) -> tuple[Feature, ...]:
-    if settings.RejoinPolicy != "rebuild":
-        return ()
-    return (Feature.REBUILD,) if settings.RebuildProcesses else (Feature.REBUILD, Feature.CLONE)
-
-
-def rewind_features(settings: Settings) -> tuple[Feature, ...]:
-    return (Feature.REWIND,) if settings.RejoinByRewind and settings.RejoinPolicy in _REJOINING else ()
 
 
 def missing_feature_grants(inventory: Inventory, settings: Settings, _now: float) -> Iterator[str]:
     """Yield one warning for each key and fix, with the servers that it concerns."""
     rejoins, moves_events = (values_in_use(settings, key) for key in ("RejoinPolicy", "MoveScheduledEvents"))
-    if settings.ObserveOnly or (rejoins.isdisjoint(_REJOINING) and True not in moves_events):
+    if settings.ObserveOnly or (rejoins.isdisjoint(REJOINING_POLICIES) and True not in moves_events):
         return
     topology = inventory.last_topology
     lacking: defaultdict[tuple[str, str], list[InstanceKey]] = defaultdict(list)
@@ -59,7 +49,9 @@ def _unmet_needs(server: Instance, settings: Settings) -> Iterator[tuple[str, st
         ):
             if names := [name for feature, name in server.missing_feature_privileges if feature in features]:
                 yield problem, f"{', '.join(names)} ON *.*"
-    needs_account = settings.RejoinPolicy in _REJOINING and server.is_replica and not server.is_mariadb
+    needs_account = (
+        settings.RejoinPolicy in REJOINING_POLICIES and server.is_replica and not server.is_mariadb
+    )
     # The account is read rarely, so a server that has just become a replica seems to have none.
     is_denied = any(feature is Feature.REJOIN for feature, _ in server.missing_feature_privileges)
     if needs_account and is_denied and not server.replication_credentials_available:

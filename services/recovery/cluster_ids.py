@@ -13,9 +13,9 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import ClusterStates, State, cluster_state_key
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
 from services.host.times import utc_now
 from services.model.advice import Command, Prose

@@ -12,13 +12,15 @@ from functools import partial
 from typing import Protocol
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NoRecoveryReason, observe_only_reason
 from services.changes.change import ChangeObserver
 from services.changes.client_traffic import WITHOUT_PROXY, Clients
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
-from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ChangeRunner
+from services.changes.stale_dump_threads import StaleDumpThreads
+from services.changes.witness_checks import Witnesses
 from services.config import Settings
 from services.host.times import add_seconds, utc_now
 from services.model.keys import NO_KEY, InstanceKey
@@ -42,8 +44,6 @@ from services.recovery.scheduled_polls import ScheduledPolls
 from services.recovery.silent_master.member_views import FailureQuorum
 from services.recovery.silent_master.silence import SilenceContext, SilenceObserver
 from services.recovery.silent_master.silent_masters import SilentMasters
-from services.recovery.silent_master.witness_checks import Witnesses
-from services.recovery.stale_dump_threads import StaleDumpThreads
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.changes.reasons import (
+from services.analysis.no_recovery_reasons import (
     DISABLED,
     NoRecoveryReason,
     downtimed,

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from services.analysis import ReplicationAnalysis
+from services.analysis.no_recovery_reasons import downtimed
 from services.changes.cluster_view import ClusterView
 from services.changes.hooks import RecoveryHooks, build_hook_context
-from services.changes.reasons import downtimed
 from services.changes.results import ChangeResult
 from services.config import Settings, settings_for
 from services.host.tasks import TaskSet

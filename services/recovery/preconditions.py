@@ -13,8 +13,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NOT_READ, NoRecoveryReason
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NOT_READ, NoRecoveryReason
 from services.config import EffectiveSettings, Settings, cluster_matches, hold_down_milliseconds, settings_for
 from services.host.times import utc_now
 from services.model.advice import Advice, Command, Prose

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from services.analysis import ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NoRecoveryReason
 from services.model.advice import Advice
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent

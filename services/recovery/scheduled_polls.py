@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from services.analysis import ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import Hold, State, cluster_state_key
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NoRecoveryReason
 from services.recovery.preconditions import AWAITS_POLL
 from services.recovery.recovery_change import RecoveryContext
 

@@ -92,10 +92,8 @@ def _describe_worst(clusters: Sequence[ClusterHealth]) -> tuple[str, str, str, S
         named = troubled if len(troubled) <= _MAX_NAMES else []
         text = " ".join(f"{cluster.alias} {_NEEDS_ATTENTION[cluster.health]}." for cluster in named)
         text = text or f"{len(troubled)} clusters need attention."
-        title = text.removesuffix(".")
-        if any(cluster.tone == "down" for cluster in troubled):
-            return "down", text, f"(!) {title}", named
-        return "warn", text, title, named
+        tone, mark = ("down", "(!) ") if any(cluster.tone == "down" for cluster in troubled) else ("warn", "")
+        return tone, text, mark + text.removesuffix("."), named
     for health, sentence_ends in _BY_CHOICE.items():
         if paused := _in_state(clusters, health):
             text = _sentence(paused, *sentence_ends)

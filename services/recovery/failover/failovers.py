@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from services.analysis import ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NoRecoveryReason, observe_only_reason
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
-from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ActiveChange
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey

@@ -10,13 +10,13 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.analysis.supposed_death import finding_if_dead
-from services.changes.reasons import (
+from services.analysis.no_recovery_reasons import (
     OBSERVING,
     NoRecoveryReason,
     blocked_by,
     recoveries_disabled_reason,
 )
+from services.analysis.supposed_death import finding_if_dead
 from services.cluster_record.updates import stray_members
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.model.advice import Advice

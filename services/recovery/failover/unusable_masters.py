@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
 from services.model.advice import Command, Prose
 from services.planning.failover.loss import estimate_loss

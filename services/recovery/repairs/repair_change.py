@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.change import ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
@@ -14,7 +15,6 @@ from services.changes.environment import Environment
 from services.changes.errors import ChangeRefusedError
 from services.changes.failed_reconnects import with_failed_reconnects
 from services.changes.operation_run import OperationRun
-from services.changes.reasons import NoRecoveryReason
 from services.changes.results import ChangeResult
 from services.host.times import utc_now
 from services.model.keys import NO_KEY, InstanceKey

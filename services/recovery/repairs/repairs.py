@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
+from services.analysis.no_recovery_reasons import NoRecoveryReason, observe_only_reason
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
-from services.changes.reasons import NoRecoveryReason, observe_only_reason
 from services.changes.runner import ActiveChange
 from services.config import EffectiveSettings
 from services.model.durability_policy import is_pending_writable

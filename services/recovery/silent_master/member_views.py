@@ -24,8 +24,8 @@ from services.analysis import (
     ReplicationAnalysis,
     tally_votes,
 )
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NoRecoveryReason
 from services.config import Settings
 from services.host import round_trips
 from services.host.tasks import TaskSet

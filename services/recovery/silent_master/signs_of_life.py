@@ -1,10 +1,9 @@
-"""Read-only checks for signs that a silent master is up: traffic on its replicas, a reply, or commits."""
+"""Read-only checks for signs that a silent master is up: traffic on its replicas, or a reply."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from typing import NamedTuple
 
 from services.model.instance import Instance
@@ -14,13 +13,10 @@ from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, MySQLError, StatementError
 
-__all__ = ["TrafficMonitor", "is_responding", "wait_for_acknowledgement"]
+__all__ = ["TrafficMonitor", "is_responding"]
 
 _TIMEOUT_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
-_ACKNOWLEDGEMENT_SECONDS = 1.5
-"""A MySQL master that had no semi-sync replica takes up to 1 s to read a new replica's acknowledgements."""
-_POLL_SECONDS = 0.05
 
 
 class _Reading(NamedTuple):
@@ -87,24 +83,3 @@ async def is_responding(master: InstanceKey, login: Login, *, timeout: float) ->
         return error.outcome.has_replied
     connection.abort()
     return True
-
-
-async def wait_for_acknowledgement(master: Instance, login: Login) -> None:
-    """Wait, for a limited time, until a commit on the master is acknowledged or none is waiting."""
-    if not master.semi_sync_master_enabled:
-        return
-    waiting, done = (
-        f"Rpl_semi_sync_{master.semi_sync_source_names.source}_{end}" for end in ("wait_sessions", "yes_tx")
-    )
-    sql = f"SHOW GLOBAL STATUS WHERE Variable_name IN ('{waiting}', '{done}')"
-    deadline, first = time.monotonic() + _ACKNOWLEDGEMENT_SECONDS, None
-    with contextlib.suppress(MySQLError), contextlib.ExitStack() as stack:
-        connection = await Connection.open(master.key, login, timeout=_ACKNOWLEDGEMENT_SECONDS)
-        stack.callback(connection.abort)
-        while (left := deadline - time.monotonic()) > 0:
-            (rows,) = await connection.query(sql, timeout=left)
-            counts = {row["Variable_name"]: int(row["Value"]) for row in rows}
-            first = first or counts
-            if not counts.get(waiting) or counts[done] != first[done]:
-                return
-            await asyncio.sleep(_POLL_SECONDS)

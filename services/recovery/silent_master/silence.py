@@ -22,6 +22,7 @@ from typing import Protocol
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
 from services.changes.failover.witness_receiver import Report, WitnessVerdict, stop_seconds
+from services.changes.witness_checks import Witnesses
 from services.config import Settings, settings_for
 from services.host import round_trips
 from services.host.tasks import TaskSet
@@ -34,7 +35,6 @@ from services.mysql.errors import ConnectError
 from services.planning.failover.witness import Witness, choose_witnesses
 from services.policies.polling import login
 from services.recovery.silent_master.signs_of_life import TrafficMonitor, is_responding
-from services.recovery.silent_master.witness_checks import Witnesses
 from services.store.errors import StoreError
 from services.store.store import Store
 

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
 
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import NoRecoveryReason
 from services.config import settings_for
 from services.host.tasks import TaskSet
 from services.model.instance import Instance, ThreadState

@@ -8,11 +8,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from services.changes.stale_dump_threads import StaleDumpThreads
 from services.config import Settings
 from services.config.values import Secret
 from services.model.instance import CheckOutcome
 from services.mysql.dialect import dialect_for
-from services.recovery.stale_dump_threads import StaleDumpThreads
 from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.nodes.node import key_of, settings_of

@@ -8,12 +8,12 @@ import time
 import pytest
 
 from services.config import load
+from services.inspection.survey import survey
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
 from services.mysql.errors import ConnectError
 from services.mysql.last_addresses import LastAddress, remember_address
 from services.node.health_warnings import collect_warnings
-from services.node.survey import survey
 from services.policies.logins import login
 from services.store.backend import backend_of
 from services.store.errors import StoreError

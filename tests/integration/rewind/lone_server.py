@@ -10,6 +10,7 @@ from services.changes.executor import ALL_ACTIONS
 from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.rewinding import prepare_undo
+from services.inspection.rewind_survey import rewind_notes
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -17,7 +18,6 @@ from services.mysql.binlog_dump import dump_transactions, prepare_dump
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.poll import PolledServer
-from services.node.rewind_survey import rewind_notes
 from services.planning.plan import Step
 from services.planning.rejoin.rewind import REWINDING
 from services.planning.step_options import RewindOptions

@@ -11,11 +11,11 @@ import pymysql
 import pytest
 
 from services.changes.sessions import Sessions
+from services.inspection import pool_survey
 from services.model.instance import CheckOutcome
 from services.mysql.admin_port import AdminPort
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError
-from services.node import pool_survey
 from services.planning.timing import Timing
 from tests.integration.api.check_command import check, minimal_settings
 from tests.support.changes.fakes import FakeLease

@@ -16,9 +16,9 @@ import pytest
 from pymysql.cursors import DictCursor
 
 from services.changes.cluster_states import ClusterStates
+from services.changes.witness_checks import Witnesses
 from services.model.instance import CheckOutcome
 from services.planning.failover.witness import choose_witnesses
-from services.recovery.silent_master.witness_checks import Witnesses
 from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec

@@ -20,6 +20,7 @@ from services.changes import environment, operation_run, saved_transactions
 from services.changes.executor import ALL_ACTIONS
 from services.changes.failover import deposed
 from services.changes.preflight import Forecast
+from services.changes.stale_dump_threads import StaleDumpThreads
 from services.changes.steps.replication_account import ChannelTemplate
 from services.healing import deletions, hidden_differences, incomplete_copies, rebuilds
 from services.host import times
@@ -27,7 +28,6 @@ from services.mysql.connection import Connection
 from services.mysql.session import FencedSession
 from services.operations import old_connections, operation_change
 from services.recovery.silent_master import silent_masters
-from services.recovery.stale_dump_threads import StaleDumpThreads
 from tests.simulation.walks.copies import Copies
 from tests.simulation.walks.sessions import Session
 from tests.simulation.walks.steps import WalkSteps

@@ -79,7 +79,7 @@ class Monitor:
         self.store_sync.apply_registrations(utc_now())
         self._poll(self._site.by_key)
         await self.store_sync.identify(self.topology)
-        await self.store_sync.clusters.record_external_changes(self.topology)
+        await self.store_sync.outside_changes.record(self.topology)
         await untag_reinstalled(self._store, self.topology, self.inventory.registered, self._is_empty)
         await self.store_sync.save_cluster_records()
 
@@ -94,7 +94,9 @@ class Monitor:
     async def follow_promotion(self, old: InstanceKey, new: InstanceKey) -> str:
         await self.fresh_view_of(old, (new,))
         servers = self.topology.instances
-        return await self.store_sync.clusters.follow_promotion(servers[old], servers[new], self.topology)
+        return await self.store_sync.outside_changes.follow_promotion(
+            servers[old], servers[new], self.topology
+        )
 
     async def forget(self, key: InstanceKey) -> None:
         self.inventory.forget([key], self._now())

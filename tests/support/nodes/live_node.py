@@ -129,9 +129,7 @@ class LiveNode:
             self.analyze_now()
             await self._store_sync.save_cluster_records()
             await self.coordinator.resume_open()
-            if await self._store_sync.clusters.record_external_changes(
-                self.inventory.topology(time.monotonic())
-            ):
+            if await self._store_sync.outside_changes.record(self.inventory.topology(time.monotonic())):
                 await self._synchronise()
 
     def analyze_now(self) -> None:

@@ -41,7 +41,7 @@ class StoreSyncNode:
     async def tick(self, now: float) -> None:
         """Do what the Topology actor does every second."""
         await self.store_sync.identify(self.inventory.topology(now))
-        await self.store_sync.clusters.record_external_changes(self.inventory.topology(now))
+        await self.store_sync.outside_changes.record(self.inventory.topology(now))
 
     def master_of(self, alias: str, now: float = 1.0) -> list[InstanceKey]:
         return [

@@ -71,7 +71,7 @@ class StoreSyncNode:
             for instance in instances
         ]
         self.inventory.observe(seen, now=now, utc=UTC)
-        return await self.store_sync.clusters.record_external_changes(self.inventory.topology(now))
+        return await self.store_sync.outside_changes.record(self.inventory.topology(now))
 
     async def deposed(self) -> list[InstanceKey]:
         return [deposed.key for deposed in await self.store.clusters.deposed_masters()]
@@ -100,7 +100,7 @@ async def test_a_master_that_replicates_from_its_successor_is_no_longer_deposed(
     (entry,) = await node.store.audit.page(instance=OLD)
     assert entry.type == "deposed"
     assert f"replicates from {NEW}" in entry.message
-    assert await node.store_sync.clusters.record_external_changes(node.inventory.topology(1.0)) == frozenset()
+    assert await node.store_sync.outside_changes.record(node.inventory.topology(1.0)) == frozenset()
     assert len(await node.store.audit.page()) == 1, "reported once"
 
 
@@ -173,7 +173,7 @@ async def test_a_writable_deposed_master_is_reinstated_only_after_its_deposal_is
     assert await node.master() == NEW
     await node.store.clusters.rejoined(CLUSTER, OLD)
     await node.store_sync.synchronise()
-    await node.store_sync.clusters.record_external_changes(node.inventory.topology(2.0))
+    await node.store_sync.outside_changes.record(node.inventory.topology(2.0))
     assert await node.master() == OLD
 
 
@@ -267,7 +267,7 @@ async def test_a_manual_promotion_is_recorded_for_the_right_cluster_if_the_old_m
     for now in (2.0, 3.0):
         if analyses_first or now > 2.0:
             node.inventory.findings(now)
-        await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
+        await node.store_sync.outside_changes.record(node.inventory.topology(now))
     assert await node.deposed() == [OLD]
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
 
@@ -287,7 +287,7 @@ async def test_a_manual_promotion_is_not_inferred_before_the_old_masters_replica
     async def poll(now: float, *servers: Instance) -> None:
         observe(node.inventory, *servers, now=now)
         node.inventory.findings(now)
-        await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
+        await node.store_sync.outside_changes.record(node.inventory.topology(now))
 
     await poll(1.0, master(NEW), replace(master(OLD), read_only=True, started_at=5000))
     assert await node.deposed() == []
@@ -306,7 +306,7 @@ async def test_a_manual_switch_keeps_its_cluster_if_a_detached_replica_follows_t
     observe(node.inventory, master(NEW), replica(old, of=NEW), replica(detached, of=NEW), now=2.0)
     for now in (2.0, 3.0, 4.0):
         node.inventory.findings(now)
-        await node.store_sync.clusters.record_external_changes(node.inventory.topology(now))
+        await node.store_sync.outside_changes.record(node.inventory.topology(now))
 
     assert [(record.id, record.master_key) for record in await node.store.clusters.load()] == [(CLUSTER, NEW)]
     assert not any(f"the old master {detached}" in message for message in node.messages)

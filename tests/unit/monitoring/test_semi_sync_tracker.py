@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from services.changes.stale_dump_threads import find_dump_threads
 from services.model.instance import CheckOutcome, Observation
 from services.model.lossless import why_not_lossless
 from services.model.reported_replica import ReportedReplica
@@ -12,7 +13,6 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
 from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
-from services.recovery.stale_dump_threads import find_dump_threads
 from tests.unit.planning.builders import LOSSLESS, acknowledging, decide, key, master
 
 

@@ -10,10 +10,10 @@ import pytest
 
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.errors import ChangeRefusedError, ClusterLockedError
+from services.changes.witness_checks import Witnesses
 from services.config import settings_for_demo
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
-from services.recovery.silent_master.witness_checks import Witnesses
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
 from tests.support.changes.fakes import FakeLease

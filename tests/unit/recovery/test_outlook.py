@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisCode
-from services.changes.reasons import NoRecoveryReason
+from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.config import Settings, from_mapping
 from services.model.advice import Advice
 from services.model.coordinates import BinlogCoordinates

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from services.analysis import AnalysisCode
+from services.analysis.no_recovery_reasons import downtimed
 from services.changes.cluster_view import ClusterView
-from services.changes.reasons import downtimed
 from services.config import from_mapping
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import InstanceKey

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from services.changes.reasons import NoRecoveryReason, blocked_by, downtimed
+from services.analysis.no_recovery_reasons import NoRecoveryReason, blocked_by, downtimed
 from services.changes.wait_reports import WaitReporter
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, AnalysisEntry, Recovery

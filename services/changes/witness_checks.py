@@ -33,11 +33,11 @@ from services.config import Settings
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
+from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.failover.witness import Witness
 from services.policies.polling import login
-from services.recovery.silent_master.signs_of_life import wait_for_acknowledgement
 from services.store.errors import StoreError
 from services.store.store import Store
 
@@ -49,6 +49,9 @@ _OVERLAP_SECONDS = _SETTLE_SECONDS + 0.1
 """A test ends this long before its attempt has surely timed out, so that the failover starts meanwhile."""
 _OPEN_SECONDS = 1.0
 """The connect timeout. A witness that went down with the master must not delay the other witnesses."""
+_ACKNOWLEDGEMENT_SECONDS = 1.5
+"""A MySQL master that had no semi-sync replica takes up to 1 s to read a new replica's acknowledgements."""
+_POLL_SECONDS = 0.05
 _log = structlog.get_logger(__name__)
 
 
@@ -124,7 +127,7 @@ class Witnesses:
                 if not now.last_io_errno:
                     await turn.enter_async_context(self._restart_locks.setdefault(cluster_id, asyncio.Lock()))
                     await asyncio.sleep(_SETTLE_SECONDS)
-                    await wait_for_acknowledgement(master, login(self._settings()))
+                    await _wait_for_acknowledgement(master, login(self._settings()))
                     now = await choose_channel(session)
                 is_started = now.receiver_state is not ThreadState.STOPPED
                 if is_started and _replicates_from(now, replica, master) and _keeps_relay_log(session, now):
@@ -209,3 +212,24 @@ def _replicates_from(now: Instance, known: Instance, master: Instance) -> bool:
 
 def _keeps_relay_log(session: FencedSession, replica: Instance) -> bool:
     return not session.dialect.mariadb or replica.applier_state is ThreadState.RUNNING
+
+
+async def _wait_for_acknowledgement(master: Instance, credentials: Login) -> None:
+    """Wait, for a limited time, until a commit on the master is acknowledged or none is waiting."""
+    if not master.semi_sync_master_enabled:
+        return
+    waiting, done = (
+        f"Rpl_semi_sync_{master.semi_sync_source_names.source}_{end}" for end in ("wait_sessions", "yes_tx")
+    )
+    sql = f"SHOW GLOBAL STATUS WHERE Variable_name IN ('{waiting}', '{done}')"
+    deadline, first = time.monotonic() + _ACKNOWLEDGEMENT_SECONDS, None
+    with contextlib.suppress(MySQLError), contextlib.ExitStack() as stack:
+        connection = await Connection.open(master.key, credentials, timeout=_ACKNOWLEDGEMENT_SECONDS)
+        stack.callback(connection.abort)
+        while (left := deadline - time.monotonic()) > 0:
+            (rows,) = await connection.query(sql, timeout=left)
+            counts = {row["Variable_name"]: int(row["Value"]) for row in rows}
+            first = first or counts
+            if not counts.get(waiting) or counts[done] != first[done]:
+                return
+            await asyncio.sleep(_POLL_SECONDS)

@@ -20,12 +20,12 @@ from services.mysql.privileges import (
     missing_feature_privileges,
     missing_privileges,
 )
-from services.node.feature_grants import rebuild_features, rewind_features
 from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
 from services.planning.setup.configuration import CREDENTIALS_QUERY, CREDENTIALS_TABLE, missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
 from services.planning.setup.proxy_account import check_account_steps, uses_sha2_check
+from services.policies.features import rebuild_features, rewind_features
 from services.policies.polling import login
 
 __all__ = ["SetupPlan", "read_setup", "read_setup_plan"]

@@ -10,11 +10,11 @@ from collections.abc import Collection
 from services.config import Settings
 from services.host.timeouts import wait_for
 from services.host.times import utc_now
+from services.inspection.hostnames import refresh_hostnames
 from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.mysql.watcher import Watcher
-from services.node.hostnames import refresh_hostnames
 from services.policies.polling import inventory_policy, login, watch_policy
 
 __all__ = ["survey"]

@@ -11,9 +11,9 @@ from services.model.plurals import name_list
 from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
 from services.mysql.rewind_facts import read_rewind_facts
-from services.node.feature_grants import rewind_features
 from services.planning.rejoin.rewind import polled_obstacles
 from services.planning.rejoin.rewind_checks import lasting_obstacles, refused_changes
+from services.policies.features import rewind_features
 from services.policies.polling import login
 
 __all__ = ["rewind_notes"]

@@ -1,0 +1,1 @@
+"""Combines requests to a node into routine jobs: retiring a server, and a rolling restart."""
