@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -12,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from services.sandbox.processes import Process
+from tests.runner import __main__ as runner
 from tests.runner.__main__ import main
-from tests.runner.parts import DEFAULT, PARTS
+from tests.runner.parts import DEFAULT, PARTS, Part
 from tests.runner.progress import FAILURES
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
@@ -50,6 +52,105 @@ def test_an_unknown_part_is_refused_with_the_list_of_parts(capsys: pytest.Captur
     with pytest.raises(SystemExit, match="2"):
         main(["--long", "raft", "no-such-part"])
     assert "there is no part no-such-part; the parts are default, " in capsys.readouterr().err
+
+
+class Checkout:
+    """A repository in which the runner's commands are recorded instead of run."""
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.folder, self.failing = folder, ""
+        self.commands: list[str] = []
+        self.record = folder / "build" / "passed-parts"
+        monkeypatch.setattr(runner, "ROOT", folder)
+        monkeypatch.setattr(runner, "_PROGRESS", folder / "build")
+        monkeypatch.setattr(runner, "run_supervised", self._run)
+        monkeypatch.setattr(Part, "targets", lambda part: [folder / f"{part.name}-tests"])
+        (folder / "services").mkdir()
+        self.git("init")
+
+    def _run(self, command: list[str]) -> int:
+        self.commands.append(" ".join(command))
+        return int(f"{self.failing}-tests" in command)
+
+    def git(self, *words: str) -> str:
+        command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.com", *words]
+        return subprocess.check_output(command, cwd=self.folder, text=True, timeout=60).strip()
+
+    def commit(self, path: str) -> str:
+        (self.folder / path).write_text(path)
+        self.git("add", path)
+        self.git("commit", "-m", path)
+        return self.git("rev-parse", "--short=12", "HEAD")
+
+    def run(self, *arguments: str) -> set[str]:
+        """Return the names of the parts that have run."""
+        self.commands.clear()
+        main(["--long", "raft", "api", *arguments])
+        return {name for name in PARTS if any(f" {name}-tests " in line for line in self.commands)}
+
+
+@pytest.fixture
+def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Checkout:
+    return Checkout(tmp_path, monkeypatch)
+
+
+def test_one_path_is_tested_without_the_installer_and_the_checks(checkout: Checkout) -> None:
+    assert main(["tests/unit/views"]) == 0
+    (command,) = checkout.commands
+    assert " -m pytest " in command and command.endswith("tests/unit/views")
+
+
+def test_one_file_carries_the_passed_parts_to_another_machine(checkout: Checkout, capsys) -> None:
+    first, checkout.failing = checkout.commit("services/a.py"), "api"
+    assert checkout.run() == {"raft", "api"}
+    carried = checkout.record.read_text()
+    assert carried == f"raft {first}\n"
+    shutil.rmtree(checkout.record.parent)
+    checkout.record.parent.mkdir()
+    checkout.record.write_text(carried.replace("\n", "\r\n\r\n"), encoding="utf-8-sig")
+    second, checkout.failing = checkout.commit("README.md"), ""
+    assert checkout.run("--continue") == {"api"}
+    assert checkout.record.read_text() == f"raft {first}\napi {second}\n"
+    assert "Repeat" not in capsys.readouterr().out
+    checkout.failing = "raft"
+    assert checkout.run() == {"raft", "api"} and checkout.record.read_text() == f"api {second}\n"
+
+
+def test_results_older_than_the_source_are_listed_but_not_repeated(checkout: Checkout, capsys) -> None:
+    first, checkout.failing = checkout.commit("services/a.py"), "api"
+    checkout.run()
+    checkout.commit("services/fix.py")
+    checkout.failing = ""
+    assert checkout.run("--continue") == {"api"}  # its other tests have passed before the fix
+    output = capsys.readouterr().out
+    assert output.count(f" on {first}, but services/fix.py has changed since") == 2
+    assert output.endswith("scripts/test --long raft api\n")
+
+
+def test_a_result_without_a_known_source_is_never_current(checkout: Checkout, capsys) -> None:
+    checkout.commit("services/a.py")
+    (checkout.folder / "services" / "new.py").touch()
+    checkout.run()
+    (checkout.folder / "services" / "new.py").unlink()
+    checkout.record.write_text(checkout.record.read_text() + "api 0123456789ab\n")
+    capsys.readouterr()
+    assert checkout.run("--continue") == set()
+    output = capsys.readouterr().out
+    assert "had uncommitted changes" in output and "this checkout lacks that commit" in output
+
+
+def test_a_part_has_not_passed_if_only_some_of_its_tests_ran(checkout: Checkout) -> None:
+    checkout.commit("services/a.py")
+    checkout.run("-k", "one")
+    assert checkout.run("--continue") == {"raft", "api"}
+
+
+def test_a_damaged_record_is_refused_and_kept(checkout: Checkout, capsys) -> None:
+    checkout.record.parent.mkdir()
+    checkout.record.write_text("raft\n")
+    with pytest.raises(SystemExit, match="2"):
+        checkout.run("--continue")
+    assert "line 1 of" in capsys.readouterr().err and checkout.record.read_text() == "raft\n"
 
 
 @pytest.mark.slow
