@@ -98,7 +98,11 @@ class ServiceKeys:
     CustomOrcIdentity: str = key(
         TEXT, "", "node name for the `custom` prefix; also the fallback host name", restart=True
     )
-    ProblemIgnoreHostnameFilters: tuple[str, ...] = key(HOST_FILTERS, (), "servers to omit from `problems`")
+    ProblemIgnoreHostnameFilters: tuple[str, ...] = key(
+        HOST_FILTERS,
+        (),
+        "servers to omit from `problems`, and replicas whose own trouble raises no finding or alert",
+    )
     OSCIgnoreHostnameFilters: tuple[str, ...] = key(
         HOST_FILTERS, (), "servers to omit from `cluster-osc-replicas`"
     )

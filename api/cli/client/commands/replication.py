@@ -35,9 +35,9 @@ _MOVES = (
     _move("relocate-below", "Alias for relocate"),
     _action("regroup-replicas", "Move a server's replicas under one of them", printers.details_key),
     _action("regroup-replicas-gtid", "Like regroup-replicas, using GTID", printers.details_key),
-    _move("match", "Match a replica beneath another instance by Pseudo-GTID"),
-    _action("match-up", "Match a replica one level up by Pseudo-GTID", printers.details_relation),
-    _action("match-up-replicas", "Match replicas one level up by Pseudo-GTID", printers.details_key),
+    _move("match", "Refused, because Pseudo-GTID is not supported: use relocate"),
+    _action("match-up", "Refused, like match: use move-up", printers.details_relation),
+    _action("match-up-replicas", "Refused, like match: use move-up-replicas", printers.details_key),
     _move("move-below", "Move a replica beneath its sibling"),
     _move("move-equivalent", "Move a replica beneath another instance by recorded equivalent positions"),
     # The route is move-below-gtid. orchestrator-client requests a route that does not exist.

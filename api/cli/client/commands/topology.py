@@ -150,7 +150,7 @@ TOPOLOGY = (
         "last-pseudo-gtid",
         "last-pseudo-gtid/{instance}",
         printers.details_text,
-        "Find the last Pseudo-GTID entry of an instance",
+        "Refused, because Pseudo-GTID is not supported",
     ),
     query(
         "can-replicate-from",
