@@ -1,4 +1,4 @@
-"""The version and build ID, such as ``0.4.0+g1a2b3c4``. Outside a git checkout, the ID is a source digest."""
+"""The version and build ID, such as ``0.5.0+g1a2b3c4``. Outside a git checkout, the ID is a source digest."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 __all__ = ["RELEASE", "VERSION", "build_id"]
 
-RELEASE = "0.4.0"
+RELEASE = "0.5.0"
 """The release number, which must match pyproject.toml."""
 
 
