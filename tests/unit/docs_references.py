@@ -16,6 +16,7 @@ from services.model.keys import InstanceKey
 from tests.support.paths import ROOT
 
 _NOTICE = "<!-- Written by python -m tests.unit.docs_references -->"
+_OPTIONS_WITH_VALUES = {"cluster": "-a ALIAS", "pattern": "--pattern '^db'"}
 _RUNBOOK = ROOT / "docs/operate/runbook.md"
 _TITLES = {
     Consequence.NO_MASTER: "There is no master",
@@ -33,6 +34,17 @@ _VERDICT_ONLY = {
         "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack", "ReplicationLogin",
     )
 }  # fmt: skip
+
+
+_SHARED_MEANINGS = {
+    AnalysisCode.DEAD_MASTER: "The master is unreachable, and no replica is replicating from it.",
+    AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS: "The master is unreachable, and has no reachable replica.",
+    AnalysisCode.SEMI_SYNC_COMMITS_BLOCKED: "Commits hang, because too few semi-sync replicas are connected.",
+    AnalysisCode.MASTER_WITH_STUCK_COMMITS: "The master is up, but finishes no commit or refuses connections.",
+    AnalysisCode.UNPROTECTED_MASTER: "The master commits without waiting for a semi-sync replica.",
+    AnalysisCode.UNREACHABLE_MASTER: "The master cannot be checked, but is not proven dead.",
+}
+"""What the codes of one row of the runbook have in common, by the row's first code."""
 
 
 def _remedy(row) -> str:
@@ -57,16 +69,17 @@ def findings() -> str:
 
 
 def runbook() -> str:
-    """Return the runbook with new rows: the critical findings, and the others that a command fixes."""
+    """Return the runbook with new rows: the critical findings, and the cluster's that a command fixes."""
     rows = {}
     for code, row in CATALOG.items():
-        if row.consequence.severity is Severity.CRITICAL or commands_of(_remedy(row)):
+        has_command = row.consequence is not Consequence.SERVER and commands_of(_remedy(row))
+        if row.consequence.severity is Severity.CRITICAL or has_command:
             rows.setdefault((row.consequence.severity, _remedy(row)), []).append(code)
     lines = ["| finding | severity | meaning | action |", "|---|---|---|---|"]
     for (severity, remedy), codes in rows.items():
         names = ", ".join(f"`{code.removesuffix('StructureWarning')}`" for code in codes)
-        meanings = " / ".join(CATALOG[code].meaning for code in codes[:2])
-        lines.append(f"| {names} | {severity!s} | {meanings} | {remedy} |")
+        meaning = _SHARED_MEANINGS[codes[0]] if codes[1:] else CATALOG[codes[0]].meaning
+        lines.append(f"| {names} | {severity!s} | {meaning} | {remedy} |")
     before, _, rest = _RUNBOOK.read_text(encoding="utf-8").partition(f"{_NOTICE}\n\n")
     return "\n".join((f"{before}{_NOTICE}\n", *lines, "", rest.partition("\n\n")[2]))
 
@@ -81,7 +94,8 @@ def commands() -> str:
         main(["help"])
     rows = [f"| `{name}` | {description} |" for name, description in BUILT_IN.items()]
     for command in dict.fromkeys(COMMANDS.values()):
-        flags = "".join(f" [--{flag}]" for flag in (*command.flags, *["dry-run"] * command.plans))
+        names = (*command.flags, "dry-run") if command.plans else command.flags
+        flags = "".join(f" [{_OPTIONS_WITH_VALUES.get(name, f'--{name}')}]" for name in names)
         others = "".join(f". Also `{name}`" for name in command.names[1:])
         usage = example(command).removeprefix("orchestray -c ")
         rows.append(f"| `{usage}{flags}` | {command.description}{others} |")

@@ -24,18 +24,13 @@ from tests.support.changes.dba_actions import (
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
 from tests.support.mysql.servers import connect
+from tests.support.nodes.node import orchestray
 from tests.support.paths import ROOT
 
 ROWS = re.findall(
     r"^\| (`.+?) \| .+ \| (.+) \|$", (ROOT / "docs/operate/runbook.md").read_text(), re.MULTILINE
 )
-TESTED = {
-    *("ReplicaFailed", "ReplicaStopped", "WritableReplica", "ErrantGTID"),  # integrations/test_one_verdict.py
-    "ReplicationLogin",  # monitoring/test_tested_readiness.py
-    "MemoryTablesEmptied",  # routine/test_memory_tables.py
-    "RetiredReplica",  # routine/test_retire.py
-    *("UnverifiedTables", "ExposedReaders"),  # rewind/test_hidden_differences.py
-}
+TESTED = {"ReplicationLogin"}  # monitoring/test_tested_readiness.py
 UNMANAGED = SETTINGS | {"DurabilityPolicy": "unmanaged"}
 
 
@@ -45,6 +40,17 @@ def runbook_row(symptom):
     (action,) = (action for symptoms, action in ROWS if symptom in symptoms)
     commands = re.findall("`orchestray -c ([^`]+)`", action)
     return lambda test: pytest.mark.long(pytest.mark.parametrize("commands", [commands], ids=[""])(test))
+
+
+def rows_for_shown_reason(cluster):
+    """Return the symptoms of the rows that quote a part of the dead master's reason, as `show` prints it."""
+
+    def reason():
+        text = orchestray("show", str(cluster.servers[0].key), "-U", cluster.node.url).stdout
+        return re.search("Reason: (.*is not recovered.*)", text)
+
+    shown = cluster.until(reason)[1]
+    return [symptoms for symptoms, _ in ROWS if any(part in shown for part in symptoms.split("`")[1::2])]
 
 
 def run_commands(cluster, *commands):
@@ -66,15 +72,17 @@ def test_every_row_with_a_command_has_a_test():
     assert [symptoms for symptoms in with_commands if not any(name in symptoms for name in TESTED)] == []
 
 
-@runbook_row("`refused`")
+@runbook_row("may have the only copy")
 def test_a_refused_failover_ends_when_the_master_starts(cluster, commands):
     cluster.start_node(**SETTINGS).wait_settled()
     rows = lose_five_rows(cluster)
+    (symptoms,) = rows_for_shown_reason(cluster)
+    assert "may have the only copy" in symptoms
     cluster.servers[0].start()
     assert rows <= rows_of(cluster.master())
 
 
-@runbook_row("`refused`")
+@runbook_row("may have the only copy")
 @pytest.mark.parametrize("policy", ["lossless", "unmanaged"])
 def test_a_forced_failover_reports_its_loss_and_its_advice_restores_the_cluster(cluster, commands, policy):
     old, holder, new = cluster.servers
@@ -156,7 +164,7 @@ def test_a_second_failover_starts_once_the_first_is_acknowledged(cluster, comman
     commit(cluster.master())
 
 
-@runbook_row("is not recovered")
+@runbook_row("is downtimed")
 @pytest.mark.parametrize(
     "pause", ["disable-global-recoveries", "begin-downtime -i db1:3306 -r 'https://wiki/x #3'"]
 )
@@ -165,6 +173,8 @@ def test_recover_overrides_disabled_recoveries_and_downtime(cluster, commands, p
     run_commands(cluster, pause)
     cluster.servers[0].kill()
     cluster.node.wait_for_log("DeadMaster.*is not recovered", 30)
+    (symptoms,) = rows_for_shown_reason(cluster)
+    assert "is downtimed" in symptoms
     run_commands(cluster, *commands)
     commit(cluster.master())
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.conftest import MakeNode
-from tests.support.nodes.node import ORCHESTRAY, Node
+from tests.support.nodes.node import ORCHESTRAY, Node, orchestray
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
@@ -128,11 +128,15 @@ def test_the_tutorial_works_as_written(make_node: MakeNode, tmp_path: Path) -> N
     assert len(servers) == 4
     wait_for_cluster(node, old, servers)
 
-    # 2. Show the topology.
+    # 2. Look at the cluster.
     terminal = Terminal(node)
     tutorial.check_output(terminal.run(tutorial.take("sh")))
     assert terminal.variables["ORCHESTRATOR_API"] == f"{node.url}/api"
     assert terminal.variables["OLD"] == old  # so the next step kills a server of this test
+    wait_until(
+        lambda: orchestray("show", "-U", node.url).returncode == 0, STEP_SECONDS, lambda: node.log_text
+    )
+    tutorial.check_output(terminal.run(tutorial.take("sh")))
 
     # 3. Kill the master.
     assert terminal.run(tutorial.take("sh")) == ""
