@@ -7,14 +7,10 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-__all__ = ["cited_tests", "missing_tests", "read_page"]
+__all__ = ["cited_tests", "missing_tests"]
 
 _CLAIM = re.compile(r"^\* \*\*(.+?)\*\*")
 _TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
-
-
-def read_page(name: str) -> str:
-    return (ROOT / "docs" / f"{name}.md").read_text(encoding="utf-8")
 
 
 def cited_tests(text: str) -> dict[str, list[str]]:

@@ -39,8 +39,8 @@ _VERDICT_ONLY = {
 _SHARED_MEANINGS = {
     AnalysisCode.DEAD_MASTER: "The master is unreachable, and no replica is replicating from it.",
     AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS: "The master is unreachable, and has no reachable replica.",
-    AnalysisCode.SEMI_SYNC_COMMITS_BLOCKED: "Commits hang, because too few semi-sync replicas are connected.",
-    AnalysisCode.MASTER_WITH_STUCK_COMMITS: "The master is up, but finishes no commit or refuses connections.",
+    AnalysisCode.COMMITS_BLOCKED: "Commits hang, because too few semi-sync replicas are connected.",
+    AnalysisCode.MASTER_WITH_STUCK_COMMITS: "The master is up, but cannot commit or is out of connections.",
     AnalysisCode.UNPROTECTED_MASTER: "The master commits without waiting for a semi-sync replica.",
     AnalysisCode.UNREACHABLE_MASTER: "The master cannot be checked, but is not proven dead.",
 }

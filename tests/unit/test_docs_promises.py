@@ -11,7 +11,7 @@ import pytest
 from tests.runner.parts import DEFAULT
 from tests.support.nodes.releases import RELEASES
 from tests.support.paths import ROOT
-from tests.unit.cited_tests import cited_tests, missing_tests, read_page
+from tests.unit.cited_tests import cited_tests, missing_tests
 
 TESTS = (ROOT / "tests" / "promises.md").read_text(encoding="utf-8")
 GATES = ("Write gate", "Delete gate")
@@ -28,7 +28,7 @@ BACKENDS = (
 
 def test_each_guarantee_gate_and_backend_cites_at_least_one_test() -> None:
     promises = re.findall(r"^\* \*\*([A-Z])\*\* \S", TESTS, re.MULTILINE)
-    setups = re.findall(r"^\| (\d+) \| ", read_page("deploy/install"), re.MULTILINE)
+    setups = re.findall(r"^\| (\d+) \| ", TESTS, re.MULTILINE)
     cited = cited_tests(TESTS)
     assert list(cited) == [
         *promises,
