@@ -248,7 +248,9 @@ def test_the_list_of_keys_for_single_clusters_is_exact() -> None:
     listed = {name for name in KEYS if any(fnmatchcase(name, pattern) for pattern in patterns)}
     proxy_keys = {name for name in KEYS if name.startswith("ProxySQL")}
     assert listed == BY_CLUSTER - proxy_keys
-    assert proxy_keys - BY_CLUSTER == {"ProxySQLAdminPort", "ProxySQLAdminUser", "ProxySQLAdminPassword"}
+    assert proxy_keys - BY_CLUSTER == {
+        f"ProxySQLAdmin{end}" for end in ("Port", "User", "Password", "UseTLS", "SSLCAFile")
+    }
 
 
 def test_suggested_subcommands_exist() -> None:
