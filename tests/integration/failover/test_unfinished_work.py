@@ -73,7 +73,7 @@ def test_a_diverged_replica_is_not_promoted_after_start_replica(server_binary):
         for replica in replicas:
             replica.execute(*map(replica.flavour.to_dialect, ("STOP REPLICA", "START REPLICA")))
         time.sleep(WATCH_SECONDS)
-        assert "was restored or reinstalled" in cluster.findings(master)
+        assert "lacks transactions that are still on" in cluster.findings(master)
         master.kill()
         assert stays_read_only(replicas[0]) and not is_writable(replicas[1])
 

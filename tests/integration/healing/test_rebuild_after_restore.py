@@ -57,7 +57,7 @@ def test_transactions_that_a_restored_master_lacks_are_saved_before_a_rebuild(
                 restore()
                 master.execute("SET GLOBAL read_only = 0")
                 insert(master, 10)
-        cluster.until(lambda: "was restored or reinstalled" in analysis(cluster))
+        cluster.until(lambda: "lacks transactions that are still on" in analysis(cluster))
         insert(master, 11, 12, 13, 14)
 
         cluster.supervise(replica)

@@ -32,7 +32,7 @@ def test_a_rebuild_from_an_empty_master_needs_accept_loss(server_binary):
         with cluster.node_down():
             reinstall(cluster, master, server_binary)
             master.execute("SET GLOBAL read_only = 0", "CREATE USER provisioned")
-        wait_for_finding(cluster, master, "was restored or reinstalled")
+        wait_for_finding(cluster, master, "lacks transactions that are still on")
         refusal = cluster.client("rebuild", "-i", replica.key, "--confirm").stderr
         assert "may have the only copy of app.written" in refusal and rows_of(replica) == rows
         cluster.supervise(replica)
