@@ -78,13 +78,13 @@ def test_a_grant_takes_effect_without_a_restart_of_the_node(stage, make_node) ->
     node.wait_for_log(f"{master.key}: the account now has all required privileges", 30)
 
 
-def test_check_notes_a_read_only_master_and_the_keys_that_mariadb_needs_to_heal(
+def test_check_names_a_read_only_master_and_the_keys_that_mariadb_needs_to_heal(
     mariadb_stage, tmp_path
 ) -> None:
     topology = mariadb_stage.topology(TopologySpec(replicas=1))
     topology.master.execute("SET GLOBAL read_only = ON")
     settings = settings_of(topology.accounts.orchestray, topology.master, RejoinPolicy="rebuild")
-    notes = ("is read-only, so applications", "Rejoins will be refused", "this version has no CLONE")
+    notes = ("is the master and is read-only", "Rejoins will be refused", "this version has no CLONE")
     text = check(tmp_path, settings)[1]
     assert [note for note in notes if note not in text] == []
     topology.master.execute("SET GLOBAL read_only = OFF")
