@@ -68,7 +68,10 @@ def _read_nodes(api: Api, options: Options, warn: _Warn) -> list[AgentNode]:
     if len(nodes) > 1 and not first["HTTPPort"]:
         raise ClientError("HAProxy finds the leader by HTTP over TCP: use ListenAddress, not ListenSocket")
     if any(node.http_host in _LOOPBACK and node.agent.hostname not in _LOOPBACK for node in nodes.values()):
-        warn("ListenAddress is a loopback address, so only an HAProxy on the node's host finds the leader")
+        warn(
+            "ListenAddress is a loopback address, so only an HAProxy on the node's host finds the leader: "
+            'for another host, set it to ":3000" and enable authentication (docs/deploy/routing.md)'
+        )
     return sorted(nodes.values())
 
 

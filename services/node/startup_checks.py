@@ -23,7 +23,8 @@ def refuse_unsupported(settings: Settings) -> None:
             not settings.uses_sqlite and not settings.MySQLOrchestratorHost,
             (
                 f'BackendDB: is "{settings.BackendDB}", but MySQLOrchestratorHost is empty; set the host, '
-                'database and account (MySQLOrchestrator…), or set BackendDB "sqlite" and SQLite3DataFile'
+                'database and account (MySQLOrchestrator…), or set BackendDB "sqlite" and SQLite3DataFile. '
+                "If your file does that, name it with --config"
             ),
         ),
         (

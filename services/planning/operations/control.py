@@ -75,7 +75,7 @@ def _why_unreachable(instance: Instance) -> str:
 
 def _read_only_steps(subject: Subject) -> tuple[Step, ...]:
     instance, all_accounts = subject.instance, subject.policy.use_super_read_only
-    what = "set read-only, for privileged accounts too" if all_accounts else "set read-only"
+    what = "set read-only, if possible for privileged accounts too" if all_accounts else "set read-only"
     steps = [step(instance, StepKind.SET_READ_ONLY, what, options=ReadOnlyOptions(all_accounts=all_accounts))]
     if instance.semi_sync_priority > 0 and instance.semi_sync_master_enabled:
         steps.append(control_replication.disable_source_step(instance))

@@ -98,7 +98,7 @@ def _why_not_released(server: Instance, master: Instance, cluster: Sequence[Inst
 
 
 def _steps(server: Instance, master: Instance, cluster: Sequence[Instance]) -> list[Step]:
-    what = "set it read-only, for privileged accounts too"
+    what = "set it read-only, if possible for privileged accounts too"
     steps = [step(server, StepKind.SET_READ_ONLY, what, options=ReadOnlyOptions(all_accounts=True))]
     if server.semi_sync_master_enabled:
         steps.append(disable_source_step(server))

@@ -190,7 +190,7 @@ def attach_steps(
         step(
             server,
             StepKind.SET_READ_ONLY,
-            "set it read-only, for privileged accounts too",
+            "set it read-only, if possible for privileged accounts too",
             options=ReadOnlyOptions(all_accounts=True),
         )
     ]

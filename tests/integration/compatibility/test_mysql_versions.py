@@ -44,8 +44,8 @@ def follow_semi_sync_advice(cluster, master):
 def test_relocation_takeover_failover_and_rejoin_work_with_the_documented_grants(version):
     with self_healing_cluster(find_mysqld(version)) as cluster:
         old, new, other = cluster.servers
-        _, *grants = documented_statements("start/servers.md", "Create it on the master")
-        grants = documented_statements("start/servers.md", "On MySQL 5.7") if version == "5.7" else grants
+        introduction = "On MySQL 5.7" if version == "5.7" else "Create it on the master"
+        _, *grants = documented_statements("start/servers.md", introduction)
         old.execute("REVOKE ALL, GRANT OPTION FROM orchestray", *grants)
         cluster.synchronise()
         cluster.start_node(
