@@ -309,7 +309,7 @@ def test_the_recommended_setup_works_as_documented(server_binary):
         for server in cluster.servers:
             server.options = dict(documented)
             server.restart()
-        keys = re.search(r'(?: {7}"(?:Durability|Rejoin|RecoveryPeriod).*\n)+', page)[0]
+        keys = re.search(r' {7}"DurabilityPolicy.*\n(?: {7}".*\n)+', page)[0]
         cluster.start_node(**json.loads(f"{{{keys}}}"))
         assert "-c set-writeable -i MASTER" in page
         assert cluster.client("set-writeable", "-i", cluster.servers[0].key).returncode == 0
