@@ -87,7 +87,7 @@ async def test_a_full_disk_is_detected_and_only_reported(topology: MySQLTopology
         async with live_node(topology, tmp_path, **QUICK) as node:
             Writers(topology.master, topology.accounts.application)
             await node.until(lambda: finding(node, "MasterWithStuckCommits"))
-            assert "the disk is full" in finding(node, "MasterWithStuckCommits")
+            assert "disk is full, so its commits hang" in finding(node, "MasterWithStuckCommits")
             await node.until(lambda: node.messages_containing("only reported"))
             await asyncio.sleep(2)
             assert_only_reported(node)
