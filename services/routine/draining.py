@@ -14,9 +14,7 @@ from services.changes.patience import before_any_change, patiently
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
-from services.model.request_errors import (
-    NodeError,
-)
+from services.model.request_errors import NodeError
 from services.node.interface import Node
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult

@@ -11,9 +11,7 @@ from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY
-from services.model.request_errors import (
-    UnknownInstanceError,
-)
+from services.model.request_errors import UnknownInstanceError
 from services.model.topology.tree import Cluster, Topology
 from services.node.interface import Node
 from services.planning.operations.rolling_restart import RestartPlan, plan_rolling_restart
