@@ -47,9 +47,9 @@ def rows_for_shown_reason(cluster):
 
     def reason():
         text = orchestray("show", str(cluster.servers[0].key), "-U", cluster.node.url).stdout
-        return re.search("Reason: (.*is not recovered.*)", text)
+        return re.search("Reason: .*is not recovered.*|Downtime .*failover is paused", text)
 
-    shown = cluster.until(reason)[1]
+    shown = cluster.until(reason)[0]
     return [symptoms for symptoms, _ in ROWS if any(part in shown for part in symptoms.split("`")[1::2])]
 
 
@@ -164,7 +164,7 @@ def test_a_second_failover_starts_once_the_first_is_acknowledged(cluster, comman
     commit(cluster.master())
 
 
-@runbook_row("is downtimed")
+@runbook_row("is in downtime")
 @pytest.mark.parametrize(
     "pause", ["disable-global-recoveries", "begin-downtime -i db1:3306 -r 'https://wiki/x #3'"]
 )
@@ -174,7 +174,7 @@ def test_recover_overrides_disabled_recoveries_and_downtime(cluster, commands, p
     cluster.servers[0].kill()
     cluster.node.wait_for_log("DeadMaster.*is not recovered", 30)
     (symptoms,) = rows_for_shown_reason(cluster)
-    assert "is downtimed" in symptoms
+    assert "is in downtime" in symptoms
     run_commands(cluster, *commands)
     commit(cluster.master())
 
