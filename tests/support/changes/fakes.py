@@ -16,6 +16,7 @@ class MemoryCluster:
     knows_master: bool = False
     """If false, a resumed change has to find out from the servers alone whether it promoted one."""
     deposed_candidates: list[InstanceKey] = field(default_factory=list)
+    failed_reconnects: list[InstanceKey] = field(default_factory=list)
 
     async def depose(self, old, new):
         self.promotions.append((old, new))
@@ -29,7 +30,7 @@ class MemoryCluster:
         return
 
     async def record_failed_reconnect(self, replica):
-        return
+        self.failed_reconnects.append(replica)
 
     async def is_master(self, server):
         return self.knows_master and any(new == server for _, new in self.promotions)
