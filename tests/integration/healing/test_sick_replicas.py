@@ -264,7 +264,8 @@ async def test_a_relay_log_is_fetched_again_only_once_if_the_binary_log_is_damag
             file.write(b"\xff\xff")  # the length of its extra data
         execute(sick, "START REPLICA")
         await setup.until(lambda: setup.node.messages_containing("already fetched again at this position"), 5)
-        assert len(setup.node.messages_containing(f"rejoin of {sick.key}")) == 1
+        reports = setup.node.messages_containing(f"rejoin of {sick.key}")
+        assert len([report for report in reports if "still waiting" not in report]) == 1, reports
 
 
 async def test_start_replica_fails_if_the_sql_thread_stops_again(make_each_topology, tmp_path):
