@@ -203,7 +203,8 @@ def test_under_a_policy_the_plan_removes_semi_sync_that_a_server_started_with(se
     with ordinary_cluster(server_binary, 2, semi_sync="lossless") as cluster:
         settings = {"DurabilityPolicy": "lossless", "RejoinPolicy": "auto", "RecoveryPeriodBlockSeconds": 600}
         keys = follow_plan(cluster, check_report(cluster, settings, tmp_path)["Plan"])
-        assert list(keys) == ["ReplicationCredentialsQuery"] * cluster.is_mariadb
+        on_mariadb = ["ReplicationCredentialsQuery", "CloseConnectionsAfterTakeover"]
+        assert list(keys) == (on_mariadb if cluster.is_mariadb else [])
         for server in cluster.servers:
             assert not SEMI_SYNC_SWITCH.search(server.configuration_file.read_text())
         after = check_report(cluster, settings | keys, tmp_path)
