@@ -37,7 +37,8 @@ def test_following_the_advice_of_check_makes_a_cluster_lossless(request, flavour
     status, text = check(tmp_path, {**settings, "RecoverMasterClusterFilters": []})
     assert status == 1
     assert f"orders ({topology.master.key}), 3 servers" in text
-    for gap in ("RecoverMasterClusterFilters", "is not replicating", "GRANT RELOAD", "can lose acknowledged"):
+    was_stopped = f"replication on {stopped.key} was stopped"
+    for gap in ("RecoverMasterClusterFilters", was_stopped, "GRANT RELOAD", "can lose acknowledged"):
         assert gap in text
     assert account.password not in text
     managed = check(tmp_path, {**settings, "DurabilityPolicy": "lossless"})[1]
@@ -50,6 +51,10 @@ def test_following_the_advice_of_check_makes_a_cluster_lossless(request, flavour
         for fix in (fix for problem in cluster["Problems"] for fix in problem["Fixes"]):
             if found := re.fullmatch(r"on ([\d.:]+)(?:, [^:]+)?: (.+);", fix):
                 servers[found[1]].execute(*found[2].split("; "))
+        for step in cluster["Plan"]:
+            if step["Lines"] in (["START REPLICA"], ["START SLAVE"]):  # its fix would need a node
+                for name in step["Servers"]:
+                    servers[name].execute(*step["Lines"])
         return None if status else cluster
 
     assert "lossless" in wait_until(follow_advice, 60, lambda: check(tmp_path, settings)[1])["Summary"]
@@ -60,7 +65,7 @@ def test_configuration_and_connection_errors_name_their_cause(tmp_path) -> None:
     for settings, arguments, expected in (
         ({"InstancePollSeconds": "soon"}, (), "InstancePollSeconds"),
         (login, (), '"DiscoverySeeds"'),
-        (login, (f"127.0.0.1:{free_port()}",), "cannot be read: connection refused"),
+        (login, (f"127.0.0.1:{free_port()}",), "is unreachable: connection refused"),
     ):
         status, text = check(tmp_path, settings, *arguments)
         assert (status, expected in text) == (1, True), text

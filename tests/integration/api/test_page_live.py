@@ -100,6 +100,9 @@ def test_the_page_api_follows_a_replica_error_a_move_a_failover_and_a_gateway_re
                 return None
 
         second = wait_until(reconnect, 30)
-        second.wait("clusters", lambda data: data["IsComplete"] and "Recovered" in cluster_states(data))
+        # So soon after the failover, the complete list may still show a passing finding.
+        second.wait("clusters", lambda data: "Recovered" in cluster_states(data))
+        first = second.of("clusters")[0]
+        assert first["IsComplete"] and len(first["Clusters"]) == 1
         assert second.events[0][0] == "reset"
         second.close()
