@@ -152,8 +152,7 @@ class KnownServers:
         if changes.recheck:
             self._spawn(self.polling.poll_soon(changes.recheck, burst=False))
         if changes.discovered:
-            for key in sorted(changes.discovered):
-                self._event("discovered", f"found {key}", key, "")
+            self._report_found(changes.discovered)
             self._spawn(self.polling.arrange_soon())
             await self.store_sync.identify(self.now())
         if changes.has_significant_changes:  # other changes can wait for the push after the next analysis
@@ -252,10 +251,14 @@ class KnownServers:
         await self._handle_renamed_and_dropped(Changes(renamed=self.inventory.take_renames()))
 
     async def _announce_discovered(self, keys: frozenset[InstanceKey]) -> None:
-        for key in sorted(keys):
-            self._event("discovered", f"found {key}", key, "")
+        self._report_found(keys)
         if keys:
             await self.polling.arrange()
+
+    def _report_found(self, keys: frozenset[InstanceKey]) -> None:
+        # An idle source lists a retired replica for a while, so each poll adds it, only to drop it again.
+        for key in sorted(keys - self.inventory.retired):
+            self._event("discovered", f"found {key}", key, "")
 
     async def forget_unseen(self) -> None:
         """Forget servers that have not been seen for too long. The leader does this; other nodes follow."""

@@ -179,6 +179,8 @@ class Inventory(NamedInstances):
             return False
         given, key = key, self._names.resolve(key)
         key = shared_key(key.hostname, key.port)
+        if explicit:
+            self._on_probation.discard(key)
         if key in self._instances or not key.is_server_address:
             return False
         if self.policy.ignores_host(key) or self.policy.ignores_host(given):

@@ -1,5 +1,7 @@
 """Retiring replicas and old masters that are up or down, on real servers."""
 
+import time
+
 import pytest
 
 from tests.integration.routine.routine_jobs import SETTINGS, UNMANAGED
@@ -46,6 +48,18 @@ def test_replicas_are_retired_until_commits_would_hang(server_binary, is_managed
         middle.restart()
         assert not middle.query("SHOW REPLICA STATUS") and rows_of(middle)
         assert not is_known(cluster, middle) and not is_known(cluster, leaf)
+
+
+def test_a_retired_replica_that_its_idle_master_still_lists_returns_only_on_request(mysqld):
+    with self_healing_cluster(mysqld, semi_sync="lossless") as cluster:
+        retired = cluster.topology.replicas[0]
+        cluster.start_node(**SETTINGS | UNMANAGED | {"InstancePollSeconds": 1}).await_record()
+        run_command(cluster, "retire", "-i", retired.key)
+        logged = len(cluster.node.log_text)
+        time.sleep(6)  # longer than a forgotten server is ignored
+        assert f"found {retired.key}" not in cluster.node.log_text[logged:]
+        run_command(cluster, "discover", "-i", retired.key)
+        assert is_known(cluster, retired)
 
 
 def test_a_dead_replica_is_retired_once_released_and_reported_if_it_returns(server_binary, tmp_path):

@@ -37,6 +37,16 @@ def test_polling_a_server_discovers_its_source_and_its_replicas() -> None:
     assert set(inventory.instances) == {MASTER, REPLICA, LEAF}
 
 
+@pytest.mark.parametrize("is_requested", [True, False])
+def test_a_retired_server_that_its_source_still_lists_stays_only_on_request(is_requested: bool) -> None:
+    inventory = Inventory(InventoryPolicy())
+    inventory.retired = frozenset({MASTER})
+    assert inventory.add(MASTER, 1.0)
+    inventory.add(MASTER, 1.0, explicit=is_requested)
+    inventory.observe([master()], now=1.0, utc=UTC)
+    assert (MASTER in inventory.instances) is is_requested
+
+
 def test_filters_exclude_servers_even_if_they_are_added_explicitly() -> None:
     policy = InventoryPolicy(ignores_host=lambda key: key == LEAF, ignores_master=lambda key: key == MASTER)
     inventory = inventory_with(replica(), policy=policy)
