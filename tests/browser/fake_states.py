@@ -9,7 +9,7 @@ from typing import Any
 
 from playwright.sync_api import Browser, Page, Route
 
-__all__ = ["CpuMeter", "State", "cluster", "draw", "server"]
+__all__ = ["STANDING", "CpuMeter", "State", "cluster", "draw", "server"]
 
 WEB = Path(__file__).parents[2] / "api" / "web"
 URL = "http://page.localhost/web/"
@@ -30,6 +30,13 @@ _STREAM = """([standing, clusters]) => { window.EventSource = class extends Even
 
 State = dict[str, Any]
 
+STANDING: State = {
+    "Time": _NOW, "Node": "one", "ActingNode": "one", "Term": 1, "IsHealthy": True, "Error": "", "Faults": [],
+    "Warnings": [], "RecoveriesEnabled": True, "RecoveriesOff": "", "CountUnacknowledged": 0,
+    "RunningOperations": [], "Tone": "ok", "Headline": "All is well.", "HeadlineClusters": [], "Detail": "",
+    "Title": "All is well",
+}  # fmt: skip
+
 
 def server(name: str, source: str = "", **more: object) -> State:
     """Return the state of a healthy server, as the page receives it."""
@@ -42,7 +49,7 @@ def server(name: str, source: str = "", **more: object) -> State:
         "Flavor": "MySQL", "DataCenter": "fra1", "Region": "", "Environment": "", "HasBinlog": True,
         "BinlogFormat": "ROW", "IsSemiSync": False, "GtidMode": "ON", "ErrantGtidSet": "", "CountErrant": 0,
         "PromotionRule": "neutral", "IfMasterDied": "", "Downtime": None, "Maintenance": "", "Tags": [],
-        "Pools": [], "Channels": [], "Group": None,
+        "Pools": [], "Channels": [], "Group": None, "IsLagging": False, "ExternalSources": [],
         "Moving": {"ExecutedGtidSet": "", "BinlogCoordinates": "", "UptimeSeconds": 1, "LastSeen": _NOW},
     }  # fmt: skip
     return state | more
@@ -61,11 +68,12 @@ def cluster(name: str, master: str = "db1", **more: object) -> State:
         "ClusterName": f"{name}-{master}:3306", "ClusterAlias": name, "ClusterId": name, "State": "Healthy",
         "Tone": "ok", "Rank": 9, "Sentence": "", "MasterKey": _key(master), "MasterName": master,
         "IsMasterReachable": True, "CountInstances": 3, "CountFindings": 0, "LagSeconds": 0,
-        "LagTrend": [0] * 30, "Findings": [],
+        "LagTrend": [0] * 30, "IsLagging": False, "Findings": [], "Running": [], "Untested": [],
+        "Severity": "ok", "RecoveriesOffDetail": "",
         "Protection": {"Kind": "lossless", "Word": "Lossless", "Detail": "1 ack", "Sentence": ""},
         "Successor": successor | {"Reason": ""}, "HeldBackBy": "", "RecoveriesOff": "", "RecoveryUID": "",
         "CandidateKey": successor["InstanceKey"], "CandidateName": successor["Name"], "IsBlocked": False,
-        "Flavor": "MySQL", "Versions": ["8.4.6"],
+        "Flavor": "MySQL", "Versions": ["8.4.6"], "HasNodeFault": False,
     }  # fmt: skip
     return state | more
 
@@ -76,15 +84,8 @@ def _key(name: str) -> State:
 
 def draw(browser: Browser, path: str, clusters: Sequence[State], servers: Sequence[State] = ()) -> Page:
     """Open the page at ``path``, and expose its ``store`` module so that tests can change the state."""
-    standing = {
-        "Time": _NOW, "Node": "one", "ActingNode": "one", "Term": 1, "IsHealthy": True, "Error": "",
-        "Warnings": [], "RecoveriesEnabled": True, "RecoveriesOff": "", "CountUnacknowledged": 0,
-        "RunningOperations": [],
-        "Tone": "ok", "Headline": "All is well.", "HeadlineClusters": [], "Detail": "",
-        "Title": "All is well",
-    }  # fmt: skip
     replies: Mapping[str, object] = {
-        "v2/overview": {"Standing": standing, "Clusters": clusters},
+        "v2/overview": {"Standing": STANDING, "Clusters": clusters},
         f"v2/clusters/{path.rpartition('/')[2]}/tree": {"Cluster": clusters[0], "Servers": servers},
         f"v2/clusters/{clusters[0]['ClusterAlias']}/record": {"MasterKey": NO_KEY},
         "v2/session": {
@@ -111,7 +112,7 @@ def draw(browser: Browser, path: str, clusters: Sequence[State], servers: Sequen
 
     page = browser.new_page(viewport={"width": 1280, "height": 800})
     page.route("**/*", fulfill)
-    page.add_init_script(f"({_STREAM})({json.dumps([standing, clusters])})")
+    page.add_init_script(f"({_STREAM})({json.dumps([STANDING, clusters])})")
     page.goto(URL + path)
     page.locator(".rows .row, .card").first.wait_for()
     page.evaluate("async () => { window.store = await import(new URL('store.js', document.baseURI)); }")
