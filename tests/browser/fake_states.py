@@ -69,7 +69,7 @@ def cluster(name: str, master: str = "db1", **more: object) -> State:
         "Tone": "ok", "Rank": 9, "Sentence": "", "MasterKey": _key(master), "MasterName": master,
         "IsMasterReachable": True, "CountInstances": 3, "CountFindings": 0, "LagSeconds": 0,
         "LagTrend": [0] * 30, "IsLagging": False, "Findings": [], "Running": [], "Untested": [],
-        "Severity": "ok", "RecoveriesOffDetail": "",
+        "Severity": "info", "RecoveriesOffDetail": "",
         "Protection": {"Kind": "lossless", "Word": "Lossless", "Detail": "1 ack", "Sentence": ""},
         "Successor": successor | {"Reason": ""}, "HeldBackBy": "", "RecoveriesOff": "", "RecoveryUID": "",
         "CandidateKey": successor["InstanceKey"], "CandidateName": successor["Name"], "IsBlocked": False,

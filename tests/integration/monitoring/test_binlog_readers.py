@@ -82,5 +82,5 @@ def test_an_unreachable_replica_is_reported_beside_readers(server_binary, tmp_pa
         cluster.until(lambda: cluster.source_of(hidden))
         with readers_on(master):
             report = run_check_command(cluster, tmp_path)
-        assert f"replica.invalid:{hidden.port} cannot be read" in str(report["Problems"])
+        assert f"replica.invalid:{hidden.port} has a name that does not resolve" in str(report["Problems"])
         assert report["PlanLimit"]
