@@ -239,6 +239,11 @@ def test_a_healthy_cluster_under_load_raises_no_finding_and_fails_no_login(clust
     start(cluster, InstancePollSeconds=5, ClusterNameToAlias={".": "shop"})
     cluster.supervise()
     cluster.write()
+    # A slow start logs that the policy is not met yet, and the end of that finding some seconds later.
+    unmet = "DurabilityPolicyNotMetStructureWarning"
+    cluster.until(
+        lambda: (log := cluster.node.log_text).count(f"{unmet}:") == log.count(f"{unmet} has ended")
+    )
     mark, before = len(cluster.node.log_text), failed_logins(cluster)
     time.sleep(half)
     assert failed_logins(cluster) == before
