@@ -220,7 +220,7 @@ async def test_a_dry_run_is_refused_for_the_same_reasons_as_the_takeover(make_cl
 
         async def assert_refused(reason):
             before = harness.state()
-            for dry_run in (True, False):
+            for dry_run in (False, True):  # after two refused logins, only a real takeover tries again
                 with pytest.raises(ChangeRefusedError, match=reason):
                     await operate(TAKEOVER, old, new.key, dry_run=dry_run)
                 assert harness.state() == before
