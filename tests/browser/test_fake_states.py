@@ -1,4 +1,4 @@
-"""The fake states have the fields of the real ones. Only the long tests would notice a new field."""
+"""The fake states have the fields of the real ones, without which the page would not be drawn."""
 
 import pytest
 
