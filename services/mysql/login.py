@@ -101,7 +101,10 @@ def tls_context(files: TlsFiles) -> ssl.SSLContext:
 
 
 def _new_context(files: TlsFiles) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=local_path(files.ca) or None)
+    if files.verifies_server or any(files.paths):
+        context = ssl.create_default_context(cafile=local_path(files.ca) or None)
+    else:  # loading the system's CAs blocks the event loop, on a busy host until a change's sessions expire
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # An auto-generated server certificate contains no host name and fails strict verification.
     context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", ssl.VerifyFlags(0))
     context.check_hostname = files.verify and files.verifies_name
