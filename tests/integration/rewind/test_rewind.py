@@ -171,5 +171,6 @@ def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary,
             assert "incomplete-copy" in tags_of(cluster, old)
             with cluster.node_down():
                 cluster.node.release = None
-        assert await_rewind(cluster)["State"] == "done" and cluster.source_of(old) == third.port
+        assert await_rewind(cluster)["State"] == "done"
+        cluster.until(lambda: cluster.source_of(old) == third.port)  # enabling semi-sync restarts a thread
         assert_same_rows(cluster)
