@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from collections.abc import Iterable
 from dataclasses import replace
 
 from services.model.backoff import Backoff
@@ -21,9 +22,9 @@ from services.model.commit_wait import (
 )
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
-from services.mysql.connection import Connection
+from services.mysql.connection import Connection, Row
 from services.mysql.dialect import Dialect
-from services.mysql.errors import MySQLError
+from services.mysql.errors import UNCONVERTIBLE_TEXT, MySQLError, StatementError
 from services.mysql.lock_holders import find_lock_holder
 
 __all__ = ["CommitSampler", "is_writable_master"]
@@ -70,14 +71,16 @@ class CommitSampler:
 
     async def check_disk(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         with contextlib.suppress(MySQLError):
-            (sessions,) = await connection.query(dialect.sessions_query([_DISK_FULL_STATE]), timeout=timeout)
+            (sessions,) = await _read_sessions(connection, dialect, [_DISK_FULL_STATE], timeout=timeout)
             self.is_disk_full = any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions)
 
     async def take_sample(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""
-        sql = f"SELECT {dialect.executed} AS executed; {dialect.sessions_query(WAITING_STATES)}"
+        sql = f"SELECT {dialect.executed} AS executed"
         with contextlib.suppress(MySQLError):
-            executed, sessions = await connection.query(sql, timeout=timeout)
+            executed, sessions = await _read_sessions(
+                connection, dialect, WAITING_STATES, sql, timeout=timeout
+            )
             now = self.looked_at = time.monotonic()
             waiting = {
                 int(row["Id"]): WaitingSession(cause, int(row["Time"] or 0))
@@ -93,6 +96,18 @@ class CommitSampler:
                 self.found = replace(self.found, is_disk_full=True)
             elif self.found.cause is WaitCause.READ_LOCK:
                 self.found = replace(self.found, holder=await find_lock_holder(connection, timeout=timeout))
+
+
+async def _read_sessions(
+    connection: Connection, dialect: Dialect, states: Iterable[str], *first: str, timeout: float
+) -> list[list[Row]]:
+    """Return the rows of the ``first`` statements, and then at least the sessions in these states."""
+    try:
+        return await connection.query("; ".join((*first, dialect.sessions_query(states))), timeout=timeout)
+    except StatementError as error:
+        if error.errno != UNCONVERTIBLE_TEXT:
+            raise
+        return await connection.query("; ".join((*first, "SHOW PROCESSLIST")), timeout=timeout)
 
 
 def is_writable_master(instance: Instance) -> bool:

@@ -22,6 +22,7 @@ __all__ = [
     "CERTIFICATE_REFUSED",
     "CLEARTEXT_REFUSED",
     "TLS_FAILED",
+    "UNCONVERTIBLE_TEXT",
     "ConnectError",
     "LostError",
     "MySQLError",
@@ -37,6 +38,8 @@ CERTIFICATE_REFUSED = "certificate verify failed"
 TLS_FAILED = 2026  # CR_SSL_CONNECTION_ERROR
 AUTHENTICATION_FAILED = 2061  # CR_AUTH_PLUGIN_ERR
 CLEARTEXT_REFUSED = 2049  # CR_SECURE_AUTH
+UNCONVERTIBLE_TEXT = 3854
+"""MySQL 9.7 raises this for a table that shows running statements, if one is not valid in utf8mb3."""
 _UNKNOWN_PLUGIN = 2059  # CR_AUTH_PLUGIN_CANNOT_LOAD
 _DENIED = frozenset({1044, 1045, 1130, 1251, 1524, 1698, 1862, 3118, 3159, 4151})
 """Login errors: access denied, host not allowed, unsupported plugin, expired or locked, TLS required."""

@@ -49,6 +49,7 @@ __all__ = [
 Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
 _SCHEDULER = "event_scheduler"
+_NO_EVENTS = "Waiting on empty queue"
 _MAX_GUESSES = 64
 _EVENT_TOPICS = frozenset({Topic.EVENTS, Topic.GRANTS, Topic.DUMPS})
 
@@ -256,7 +257,8 @@ def _event_fields(instance: Instance, answers: Answers) -> dict[str, Any]:
     """
     events = (ScheduledEvent(row["db"], row["name"]) for row in answers.get(Topic.EVENTS, []))
     is_idle = not instance.is_mariadb and any(
-        row.get("User") == _SCHEDULER for row in answers.get(Topic.DUMPS, [])
+        row.get("User") == _SCHEDULER and row.get("State", _NO_EVENTS) == _NO_EVENTS
+        for row in answers.get(Topic.DUMPS, [])
     )
     return {
         "scheduled_events": tuple(sorted(events)),

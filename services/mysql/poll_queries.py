@@ -145,6 +145,8 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
             dialect.dump_threads(performance_schema=performance_schema),
             # On MariaDB this query returns all sessions, and there may be thousands.
             follows_readers=dialect.mariadb,
+            # On MySQL 9.7, the table in information_schema fails while a statement has binary data or emoji.
+            fallback="" if dialect.mariadb or performance_schema else "SHOW PROCESSLIST",
         ),
         # Repeated, so that a replica that connected just before DUMPS does not appear to have no name.
         PollQuery(

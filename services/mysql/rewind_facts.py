@@ -7,6 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from services.model.abilities import Feature
 from services.model.row_changes import COMPUTING_MODES, TableName
@@ -15,6 +16,7 @@ from services.mysql.catalog import IN_USER_SCHEMA
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.literals import quoted_text
+from services.mysql.open_transactions import read_open_transactions
 from services.mysql.privileges import SHOW_GRANTS, account_of, missing_feature_privileges, sees_all_tables
 from services.planning.rejoin.expressions import Expression
 from services.planning.rejoin.rewind_checks import ServerFacts
@@ -42,14 +44,11 @@ _FOREIGN_KEYS = (
 )
 """InnoDB's own list needs only PROCESS, and includes the children that the account cannot see."""
 _ON_DELETE, _ON_UPDATE = 1 | 2, 4 | 8  # CASCADE or SET NULL
-_OPEN = (
-    "SELECT COUNT(*) AS count FROM information_schema.innodb_trx WHERE trx_rows_modified OR trx_lock_structs"
-)
 
 
 async def count_open_transactions(connection: Connection) -> int:
-    ((row,),) = await connection.query(_OPEN, timeout=_SECONDS)
-    return int(row["count"])
+    transactions, _ = await read_open_transactions(partial(connection.query, timeout=_SECONDS))
+    return sum(transaction.has_changes or transaction.has_locks for transaction in transactions)
 
 
 async def read_rewind_facts(connection: Connection, names: Collection[TableName] | None) -> ServerFacts:

@@ -6,15 +6,19 @@ comments hide a variable from the servers that lack it: MariaDB skips those of M
 
 from __future__ import annotations
 
+import codecs
 import inspect
 import re
 import ssl
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import pymysql
 from pymysql.constants import CLIENT, SERVER_STATUS
 
 from services.mysql.errors import CLEARTEXT_REFUSED
+
+if TYPE_CHECKING:
+    from typing_extensions import Buffer
 
 __all__ = [
     "CHARSET_ONLY",
@@ -58,6 +62,16 @@ _PERCONA_VERSION = re.compile(r"\d+\.\d+\.\d+-[1-9](?!.*MariaDB)")
 _UNKNOWN_VARIABLE = 1193
 
 
+def _decode_leniently(data: Buffer, _errors: str = "") -> tuple[str, int]:
+    return codecs.utf_8_decode(data, "replace", True)
+
+
+_LENIENT_UTF8 = codecs.CodecInfo(codecs.utf_8_encode, _decode_leniently, name="orchestray_lenient_utf8")
+"""The process list shows statements as clients sent them, with binary data, and cuts them inside a character.
+The driver would fail on both, and has no option for that."""
+codecs.register({_LENIENT_UTF8.name: _LENIENT_UTF8}.get)
+
+
 class _CleartextRefusal:
     """Takes the place of the driver's plugins that would send the password as it is."""
 
@@ -92,6 +106,7 @@ class SessionDriver(pymysql.connections.Connection):
             options["auth_plugin_map"] = dict.fromkeys(("mysql_clear_password", "dialog"), _CleartextRefusal)
         options.setdefault("autocommit", None)
         super().__init__(charset="utf8mb4", client_flag=client_flag | CLIENT.MULTI_STATEMENTS, **options)
+        self.encoding = _LENIENT_UTF8.name
 
     def set_character_set(self, charset: str, collation: str | None = None) -> None:
         """Run the setup. PyMySQL calls this method once, right after authentication."""

@@ -11,6 +11,7 @@ import re
 import time
 
 from services.mysql.connection import Row
+from services.mysql.open_transactions import read_open_transactions
 from services.mysql.session import FencedSession
 
 __all__ = ["Progress"]
@@ -19,9 +20,6 @@ _NOT_APPLYING = re.compile(
     r"$|waiting|\w+ has read all|user lock"  # idle, delayed or blocked
     r"|(re)?connecting|checking \w+ version|registering|requesting|queueing",  # an IO thread
     re.IGNORECASE,
-)
-_LOCK_WAITS = (
-    "SELECT trx_mysql_thread_id AS id FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'"
 )
 _ENGINE_WORK = (
     "SHOW GLOBAL STATUS WHERE Variable_name IN ('Innodb_buffer_pool_read_requests', 'Innodb_data_read', "
@@ -52,8 +50,11 @@ class Progress:
             self._busy_at = self._certain_at = self._checked_at = now
         if now - self._checked_at < _CHECK_INTERVAL_SECONDS:
             return False
-        threads, waits, counters = await self._session.read_all("SHOW PROCESSLIST", _LOCK_WAITS, _ENGINE_WORK)
-        if {int(row["Id"]) for row in threads if _is_applying(row)} - {int(row["id"]) for row in waits}:
+        transactions, (threads, counters) = await read_open_transactions(
+            self._session.read_all, "SHOW PROCESSLIST", _ENGINE_WORK
+        )
+        waiting = {transaction.session for transaction in transactions if transaction.waits_for_lock}
+        if {int(row["Id"]) for row in threads if _is_applying(row)} - waiting:
             self._busy_at = now
             if counters != self._counters and not self._session.several_sources:
                 self._certain_at = now

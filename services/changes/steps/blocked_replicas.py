@@ -16,6 +16,7 @@ from contextlib import suppress
 from services.changes.step_errors import StepFailedError
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
+from services.mysql.open_transactions import read_open_transactions
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES
 from services.planning.plan import Step
@@ -42,7 +43,6 @@ _LOCK_HOLDERS = (
     "JOIN performance_schema.threads AS holder ON holder.THREAD_ID = held.OWNER_THREAD_ID "
     "WHERE wanted.LOCK_STATUS = 'PENDING' AND held.LOCK_STATUS = 'GRANTED' AND waiter.PROCESSLIST_ID IN ({})"
 )
-_TRANSACTIONS = "SELECT trx_mysql_thread_id AS id FROM information_schema.innodb_trx"
 
 
 def is_applier(row: Row, session: FencedSession) -> bool:
@@ -118,7 +118,8 @@ async def _likely_holders(session: FencedSession, clients: Sequence[Row], *, is_
     ranked = sorted(clients, key=lambda row: (per_user[row["User"]], -int(row["Time"])))
     if is_global:
         return ranked
-    in_transaction = {row["id"] for row in await session.read(_TRANSACTIONS)}
+    transactions, _ = await read_open_transactions(session.read_all)
+    in_transaction = {transaction.session for transaction in transactions}
     active = [row for row in clients if row["Id"] in in_transaction or row["Command"] != "Sleep"]
     return sorted(active, key=lambda row: -int(row["Time"])) or ranked  # LOCK TABLES needs neither
 

@@ -11,6 +11,7 @@ from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
+from services.mysql.open_transactions import read_open_transactions
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES, is_read
 from services.planning.operations.takeover import END_TRANSACTIONS
@@ -25,12 +26,6 @@ _TRANSACTION_SECONDS = 10
 """A transaction that has been open this long is too large for a client to retry unnoticed."""
 _MAX_LISTED = 5
 _NO_SUCH_THREAD = 1094
-_TRANSACTIONS = (
-    "SELECT trx_mysql_thread_id AS id, TIMESTAMPDIFF(SECOND, trx_started, "
-    "CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')) AS seconds "
-    "FROM information_schema.innodb_trx WHERE trx_rows_modified > 0"
-)
-"""trx_started is in the server's system time zone, regardless of the session's time zone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,12 +80,12 @@ async def blocking_sessions(
     session: FencedSession, *, longer_than: int = _STATEMENT_SECONDS
 ) -> list[BlockingSession]:
     """List writes running for ``longer_than`` seconds, old write transactions, and rollbacks of either."""
-    rows, transactions, (ours,) = await session.read_all(
-        "SHOW PROCESSLIST", _TRANSACTIONS, "SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user"
+    transactions, (rows, (ours,)) = await read_open_transactions(
+        session.read_all, "SHOW PROCESSLIST", "SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user"
     )
     if any(row["Info"] and int(row["Time"] or 0) >= _STATEMENT_SECONDS for row in rows):
         rows = await session.read("SHOW FULL PROCESSLIST")  # a comment may fill the first 100 characters
-    open_for = {int(row["id"]): int(row["seconds"]) for row in transactions}
+    open_for = {one.session: one.seconds for one in transactions if one.has_changes}
     clients = (row for row in rows if row["User"] not in ("system user", "event_scheduler", ours["user"]))
     return [
         BlockingSession(int(row["Id"]), f"{row['User']}@{row['Host']}", what, row["Command"] == "Killed")

@@ -29,6 +29,7 @@ from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, StatementError, advice_for
 from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
+from services.mysql.open_transactions import read_open_transactions
 from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication, is_foreign_write, is_read
@@ -60,9 +61,6 @@ _IGNORED_KILL_ERRORS = frozenset({1094, _KILL_DENIED, 3170, 1227})
 """KILL errors to ignore: the session is gone, or belongs to the system or a more privileged account."""
 _SESSIONS = "SHOW PROCESSLIST"
 """Avoids information_schema.processlist, which can crash MariaDB (see services/mysql/dialect.py)."""
-_ROLLING_BACK = (
-    "SELECT 1 FROM information_schema.innodb_trx WHERE trx_state = 'ROLLING BACK' AND trx_query IS NOT NULL"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +87,8 @@ async def fence(session: FencedSession, *, step: str, timeout: float = 1.5) -> N
             await pending_set
             break
         except StatementError as error:  # lock wait timeout (1205)
+            if not pending_set.done():  # the second session has failed, and cancelling the SET ends this one
+                raise
             if attempt == _ATTEMPTS - 1:
                 raise await _detailed_error(session, error, step) from None
         finally:
@@ -141,8 +141,8 @@ async def _could_report_success(session: FencedSession, killed: Collection[int])
 
 
 async def _ids_in_transaction(session: FencedSession) -> set[int]:
-    rows = await session.read("SELECT trx_mysql_thread_id AS id FROM information_schema.innodb_trx")
-    return {int(row["id"]) for row in rows}
+    transactions, _ = await read_open_transactions(session.read_all)
+    return {transaction.session for transaction in transactions}
 
 
 async def list_clients(session: FencedSession) -> list[Client]:
@@ -170,10 +170,10 @@ async def _release_waiting_commits(
     session: FencedSession, pending_set: asyncio.Task[None], step: str, timeout: float
 ) -> bool:
     """Disable source-side semi-sync, for good only if ``pending_set`` succeeds. Return whether it did so."""
-    rolling_back, variables = await session.read_all(_ROLLING_BACK, SEMI_SYNC_VARIABLES)
+    transactions, (variables,) = await read_open_transactions(session.read_all, SEMI_SYNC_VARIABLES)
     enabled = {str(row["Variable_name"]) for row in variables if row["Value"] == "ON"}
     names = enabled & {NEW_NAMES.source_enabled, OLD_NAMES.source_enabled}
-    if rolling_back or not names or pending_set.done():
+    if any(transaction.undoes_statement for transaction in transactions) or not names or pending_set.done():
         return False
     await session.act(*(f"SET GLOBAL {name} = 0" for name in names), step=step, timeout=timeout)
     await asyncio.wait({pending_set}, timeout=_RELEASED_SECONDS)

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import re
 import threading
 from contextlib import suppress
 
@@ -20,7 +21,8 @@ pytestmark = pytest.mark.long
 ROWS = 400_000
 
 
-async def test_semi_sync_stays_on_while_the_master_stays_writable(make_each_topology):
+@pytest.mark.parametrize("comment", ["", "\N{GRINNING FACE}"], ids=["ascii", "emoji"])
+async def test_semi_sync_stays_on_while_the_master_stays_writable(make_each_topology, comment):
     topology = make_each_topology(
         replicas=1, semi_sync="lossless", options={"innodb-buffer-pool-size": "16M"}
     )
@@ -47,12 +49,13 @@ async def test_semi_sync_stays_on_while_the_master_stays_writable(make_each_topo
     def write():
         while not stop.wait(0.02):
             with suppress(pymysql.Error, OSError), connect(master, account, timeout_seconds=60) as link:
-                link.query(f"INSERT INTO app.small VALUES ({(row := next(ids))})")
+                link.query(f"INSERT INTO app.small VALUES ({(row := next(ids))}) /* {comment} */")
                 acknowledged.append(row)
 
     def is_large():
-        stop.wait(0.2)  # InnoDB refreshes this table only if it is left alone
-        return master.query(f"SELECT 1 FROM information_schema.innodb_trx WHERE trx_rows_modified > {ROWS}")
+        stop.wait(0.2)
+        report = master.query("SHOW ENGINE INNODB STATUS")[0]["Status"]
+        return any(int(rows) > ROWS for rows in re.findall(r"undo log entries (\d+)", report))
 
     threads = [threading.Thread(target=work, daemon=True) for work in (batch, write, write, write)]
     for thread in threads:

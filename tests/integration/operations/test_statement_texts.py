@@ -1,0 +1,131 @@
+"""What clients put into their statements does not keep orchestray from seeing or ending their sessions."""
+
+import asyncio
+import threading
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+
+import pymysql
+import pytest
+
+from services.changes.steps.blocking_sessions import blocking_sessions
+from services.changes.steps.fencing import fence
+from services.mysql.commit_look import CommitSampler
+from services.mysql.open_transactions import read_open_transactions
+from services.mysql.poll import PolledServer
+from services.mysql.session import FencedSession
+from tests.support.changes.fakes import FakeLease
+from tests.support.changes.recovery_harness import login_of
+from tests.support.mysql.servers import connect
+from tests.support.waiting import wait_until_async
+
+EMOJI = "'\N{GRINNING FACE}'".encode()
+TEXTS = (
+    EMOJI,
+    b"_binary'\xff\xfe'",
+    f"'{'é' * 100}'".encode(),
+    f"' {'é' * 100}'".encode(),  # the process list cuts this one or the previous one inside a character
+)
+TABLE = "CREATE TABLE app.notes (id INT PRIMARY KEY, text BLOB)"
+
+
+@contextmanager
+def running(topology, *statements):
+    """Run the statements in one session, of which the last must block. Yield its ID and its outcomes."""
+    master, outcomes = topology.master, []
+    link = connect(master, topology.accounts.application, timeout_seconds=120)
+    session = link.thread_id()
+
+    def run():
+        try:
+            link.query(statements[-1])
+            outcomes.append("acknowledged")
+        except pymysql.Error:
+            outcomes.append("failed")
+
+    for statement in statements[:-1]:
+        link.query(statement)
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    try:
+        yield session, outcomes
+    finally:
+        with suppress(pymysql.Error):
+            master.execute(f"KILL {session}")
+        thread.join(30)
+        link.close()
+
+
+@pytest.mark.parametrize("performance_schema", ["OFF", pytest.param("ON", marks=pytest.mark.long)])
+async def test_stuck_commits_are_seen_and_fenced(make_each_topology, performance_schema):
+    options = {"performance-schema": performance_schema}
+    topology = make_each_topology(replicas=1, semi_sync="lossless", options=options)
+    master, login = topology.master, login_of(topology)
+    master.execute(TABLE)
+    topology.replicas[0].execute("STOP REPLICA IO_THREAD")
+    with ExitStack() as stack:
+        writes = (b"INSERT INTO app.notes VALUES (%d, %s)" % item for item in enumerate(TEXTS))
+        clients = dict(stack.enter_context(running(topology, write)) for write in writes)
+        server, sampler = await PolledServer.connect(master.key, login, timeout=10), CommitSampler()
+        stack.callback(server.connection.abort)
+
+        async def are_stuck():
+            await sampler.take_sample(server.connection, server.dialect, timeout=10)
+            return sampler.is_stuck_for(1)
+
+        await wait_until_async(are_stuck)
+        if not server.dialect.mariadb:  # whose polls wait behind the commits
+            await server.poll(timeout=10)
+            assert not server.complaint
+        session = await FencedSession.open(master.key, login, FakeLease(), timeout=10)
+        stack.callback(session.abort)
+        assert {blocker.id for blocker in await blocking_sessions(session, longer_than=0)} == set(clients)
+        await fence(session, step="1", timeout=10)
+    assert master.variable("read_only") == "1"
+    assert list(clients.values()) == [["failed"]] * len(TEXTS)
+
+
+@pytest.mark.long
+async def test_the_status_report_shows_the_same_transactions_as_the_table(make_topology):
+    topology = make_topology(replicas=0)
+    master, account = topology.master, topology.accounts.application
+    master.execute(TABLE, "INSERT INTO app.notes VALUES (1, ''), (2, ''), (3, ''), (4, '')")
+    openings = (
+        ("BEGIN", "UPDATE app.notes SET text = 'a' WHERE id = 1"),
+        ("BEGIN", "SELECT * FROM app.notes WHERE id = 2 FOR UPDATE"),
+        ("BEGIN", "SELECT * FROM app.notes"),
+        ("XA START 'a'", "DELETE FROM app.notes WHERE id = 3", "XA END 'a'", "XA PREPARE 'a'"),
+        ("SELECT * FROM app.notes",),
+    )
+    with ExitStack() as stack:
+        for statements in openings:
+            link = stack.enter_context(connect(master, account))
+            for statement in statements:
+                link.query(statement)
+        session = await FencedSession.open_for_reading(
+            master.key, login_of(topology), FakeLease(), timeout=10
+        )
+        stack.callback(session.abort)
+
+        async def once_waiting(text):
+            """Return the transactions, once a new one waits with this text, and that one's session."""
+            waiter, _ = stack.enter_context(running(topology, b"DELETE FROM app.notes WHERE text = " + text))
+
+            async def read():
+                await asyncio.sleep(0.2)  # InnoDB refreshes the table only if it is left alone
+                found, _ = await read_open_transactions(session.read_all)
+                return any(one.session == waiter and one.waits_for_lock for one in found) and found
+
+            return await wait_until_async(read), waiter
+
+        await asyncio.sleep(2)
+        in_table, _ = await once_waiting(b"'a'")
+        in_report, added = await once_waiting(EMOJI)
+        with pytest.raises(pymysql.Error, match="Cannot convert string"):
+            master.query("SELECT 1 FROM information_schema.innodb_trx")
+    for found in in_table, in_report:
+        assert all(2 <= one.seconds < 60 for one in found if not one.waits_for_lock)
+    assert len(in_table) == 5
+    assert {replace(one, seconds=0) for one in in_report if one.session != added} == {
+        replace(one, seconds=0) for one in in_table
+    }
