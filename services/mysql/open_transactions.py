@@ -1,7 +1,8 @@
 """Lists the open InnoDB transactions.
 
 On MySQL 9.7, every read of ``information_schema.innodb_trx`` fails while a transaction runs a statement that
-contains binary data or a four-byte character. The transactions are then taken from InnoDB's status report.
+contains binary data or a four-byte character. The transactions are then taken from InnoDB's status report,
+which omits those that have only read.
 """
 
 from __future__ import annotations

@@ -12,6 +12,9 @@ The transactions released in step 3 exist only on this server, and no client saw
 times out, clients can write again. So step 3 waits while a killed statement is rolling back, which can take
 minutes, and is undone if the SET still does not finish.
 
+On MariaDB, one session waits for a whole group of commits, and later groups queue behind it. A KILL does end
+that wait, and the others in the group then report success. Step 2 therefore kills the waiting session last.
+
 On MySQL, connections of SYSTEM_USER accounts cannot be killed unless orchestray's account has that privilege.
 If such a connection is idle outside a transaction, it has no pending commit and cannot start one, so step 3
 proceeds and ``super_read_only`` restricts it afterwards. Otherwise no commit is released, and the error
@@ -21,9 +24,10 @@ names the connection and the missing privilege.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from services.model.commit_wait import WAITING_STATES, WaitCause
 from services.model.instance import Instance
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.dialect import dialect_for
@@ -56,9 +60,11 @@ _POLL_SECONDS = 0.05
 _KILLED_SECONDS = 0.1
 """A killed session exits within this time, unless it is waiting for an acknowledgement."""
 _RELEASED_SECONDS = 0.4
-_KILL_DENIED = 1095
-_IGNORED_KILL_ERRORS = frozenset({1094, _KILL_DENIED, 3170, 1227})
+_NO_SUCH_THREAD, _KILL_DENIED = 1094, 1095
+_IGNORED_KILL_ERRORS = frozenset({_NO_SUCH_THREAD, _KILL_DENIED, 3170, 1227})
 """KILL errors to ignore: the session is gone, or belongs to the system or a more privileged account."""
+_COMMITTING: Mapping[WaitCause | None, int] = {WaitCause.SERVER: 1, WaitCause.ACKNOWLEDGEMENT: 2}
+"""The order in which MariaDB's committing sessions are killed, after all others."""
 _SESSIONS = "SHOW PROCESSLIST"
 """Avoids information_schema.processlist, which can crash MariaDB (see services/mysql/dialect.py)."""
 
@@ -72,25 +78,27 @@ class Client:
     host: str
     is_idle: bool
     is_writing: bool
+    commit_wait: WaitCause | None
     waits_for_read_lock: bool
     """Whether a global read lock holds up its statement, unless that only configures replication."""
 
 
 async def fence(session: FencedSession, *, step: str, timeout: float = 1.5) -> None:
     """Set the server read-only and kill its client connections. May raise the same errors as ``act``."""
+    killed: set[int] = set()
     for attempt in range(_ATTEMPTS):
         pending_set = asyncio.ensure_future(session.set_read_only(step=step, timeout=timeout))
         try:
             await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
             if not pending_set.done():
-                await _unblock_read_only(session, pending_set, step, timeout)
+                killed |= await _unblock_read_only(session, pending_set, step, timeout)
             await pending_set
             break
         except StatementError as error:  # lock wait timeout (1205)
             if not pending_set.done():  # the second session has failed, and cancelling the SET ends this one
                 raise
             if attempt == _ATTEMPTS - 1:
-                raise await _detailed_error(session, error, step) from None
+                raise await _detailed_error(session, error, killed) from None
         finally:
             pending_set.cancel()
     await kill_client_sessions(session, step=step)
@@ -98,8 +106,8 @@ async def fence(session: FencedSession, *, step: str, timeout: float = 1.5) -> N
 
 async def _unblock_read_only(
     session: FencedSession, pending_set: asyncio.Task[None], step: str, timeout: float
-) -> None:
-    """Use a second session to kill the connections and release the commits that block ``pending_set``."""
+) -> frozenset[int]:
+    """Kill the connections and release the commits that block ``pending_set``. Return the last IDs killed."""
     try:
         second = await session.second_session()
     except ConnectError:
@@ -107,8 +115,8 @@ async def _unblock_read_only(
             raise
         # Others occupy that port, which admits few connections. Empty the pool for the next attempt.
         await asyncio.wait({pending_set})
-        await kill_client_sessions(session, step=step)
-        return
+        return await kill_client_sessions(session, step=step)
+    killed: frozenset[int] = frozenset()
     is_released = False  # a second release might still be in effect when the SET times out
     try:
         while not pending_set.done():
@@ -120,6 +128,7 @@ async def _unblock_read_only(
             await asyncio.wait({pending_set}, timeout=_POLL_SECONDS)
     finally:
         await second.close()
+    return killed
 
 
 async def _is_waiting_for_lock(session: FencedSession, thread_id: int) -> bool:
@@ -155,6 +164,7 @@ async def list_clients(session: FencedSession) -> list[Client]:
             host=str(row["Host"]),
             is_idle=row["Command"] == "Sleep",
             is_writing=bool(row["Info"]) and not is_read(str(row["Info"])),
+            commit_wait=WAITING_STATES.get(str(row["State"]).lower()),
             waits_for_read_lock=row["State"] in READ_LOCK_STATES
             and not changes_replication(str(row["Info"])),
         )
@@ -199,7 +209,24 @@ async def kill_dump_threads(session: FencedSession, *, step: str) -> list[str]:
 async def kill_sessions(session: FencedSession, clients: Iterable[Client], *, step: str) -> None:
     """Kill idle connections last: their locks keep the waiting statements from committing meanwhile."""
     ordered = sorted(clients, key=lambda client: (client.is_idle, client.id))
-    await _kill(session, (client.id for client in ordered), step)
+    if session.dialect.mariadb and any(client.commit_wait in _COMMITTING for client in ordered):
+        await _kill_commit_groups(session, ordered, step)
+    else:
+        await _kill(session, (client.id for client in ordered), step)
+
+
+async def _kill_commit_groups(mariadb: FencedSession, clients: Sequence[Client], step: str) -> None:
+    """Kill the session that waits for a replica last, and only if no KILL was denied.
+
+    One statement does it all, because once the SET has timed out, a new commit could join a killed group.
+    """
+    ordered = sorted(clients, key=lambda client: _COMMITTING.get(client.commit_wait, 0))
+    kills = "".join(f"KILL {client.id}; " for client in ordered)
+    await mariadb.act(
+        f"BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR {_NO_SUCH_THREAD} BEGIN END; "
+        f"DECLARE EXIT HANDLER FOR {_KILL_DENIED} BEGIN END; {kills}END",
+        step=step,
+    )
 
 
 async def _kill(session: FencedSession, thread_ids: Iterable[int], step: str) -> None:
@@ -218,9 +245,10 @@ async def kill_waiting_writers(session: FencedSession, *, step: str) -> None:
         await kill_sessions(session, writers, step=step)
 
 
-async def _detailed_error(session: FencedSession, error: StatementError, step: str) -> StatementError:
-    """Retry the KILL, and return the error with a list of the connections that survived it."""
-    killed = await kill_client_sessions(session, step=step)
+async def _detailed_error(
+    session: FencedSession, error: StatementError, killed: Collection[int]
+) -> StatementError:
+    """Return the error with a list of the connections that have survived a KILL."""
     survivors = (client for client in await list_clients(session) if client.id in killed)
     left = [f"{client.id} ({client.user}@{client.host})" for client in survivors]
     if not left:

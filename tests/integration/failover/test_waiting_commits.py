@@ -1,6 +1,7 @@
-"""What clients put into their statements does not keep orchestray from seeing or ending their sessions."""
+"""Commits that wait for a replica are seen, and fenced unconfirmed, whatever their number and their texts."""
 
 import asyncio
+import itertools
 import threading
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
@@ -17,7 +18,7 @@ from services.mysql.session import FencedSession
 from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import login_of
 from tests.support.mysql.servers import connect
-from tests.support.waiting import wait_until_async
+from tests.support.waiting import wait_until, wait_until_async
 
 EMOJI = "'\N{GRINNING FACE}'".encode()
 TEXTS = (
@@ -26,6 +27,7 @@ TEXTS = (
     f"'{'é' * 100}'".encode(),
     f"' {'é' * 100}'".encode(),  # the process list cuts this one or the previous one inside a character
 )
+POOL = 30
 TABLE = "CREATE TABLE app.notes (id INT PRIMARY KEY, text BLOB)"
 
 
@@ -86,8 +88,52 @@ async def test_stuck_commits_are_seen_and_fenced(make_each_topology, performance
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("in_transaction", [False, True])
+async def test_no_commit_of_a_reconnecting_pool_is_confirmed(make_each_topology, in_transaction):
+    topology = make_each_topology(replicas=1, semi_sync="lossless")
+    master, stop, ids, acknowledged = topology.master, threading.Event(), itertools.count(), []
+    master.execute(TABLE)
+    topology.replicas[0].execute("STOP REPLICA IO_THREAD")
+
+    def write():
+        while not stop.wait(0.01):
+            with (
+                suppress(pymysql.Error, OSError),
+                connect(master, topology.accounts.application, timeout_seconds=60) as link,
+            ):
+                if in_transaction:
+                    link.query("BEGIN")
+                link.query(f"INSERT INTO app.notes VALUES ({(row := next(ids))}, '')")
+                if in_transaction:
+                    link.query("COMMIT")
+                acknowledged.append(row)
+
+    threads = [threading.Thread(target=write, daemon=True) for _ in range(POOL)]
+    for thread in threads:
+        thread.start()
+    try:
+        await asyncio.to_thread(wait_until, lambda: committing(master) == POOL)
+        session = await FencedSession.open(master.key, login_of(topology), FakeLease(), timeout=10)
+        try:
+            await fence(session, step="1", timeout=10)
+        finally:
+            await session.close()
+        assert master.variable("read_only") == "1"
+    finally:
+        stop.set()
+        master.kill()
+        for thread in threads:
+            thread.join(10)
+    assert not acknowledged
+
+
+def committing(server):
+    return sum(str(row["Info"]).startswith(("INSERT", "COMMIT")) for row in server.query("SHOW PROCESSLIST"))
+
+
+@pytest.mark.long
 async def test_the_status_report_shows_the_same_transactions_as_the_table(make_topology):
-    topology = make_topology(replicas=0)
+    topology = make_topology(replicas=1)
     master, account = topology.master, topology.accounts.application
     master.execute(TABLE, "INSERT INTO app.notes VALUES (1, ''), (2, ''), (3, ''), (4, '')")
     openings = (
@@ -127,5 +173,5 @@ async def test_the_status_report_shows_the_same_transactions_as_the_table(make_t
         assert all(2 <= one.seconds < 60 for one in found if not one.waits_for_lock)
     assert len(in_table) == 5
     assert {replace(one, seconds=0) for one in in_report if one.session != added} == {
-        replace(one, seconds=0) for one in in_table
+        replace(one, seconds=0) for one in in_table if one.has_locks
     }
