@@ -87,8 +87,7 @@ async def test_stuck_commits_are_seen_and_fenced(make_each_topology, performance
     assert list(clients.values()) == [["failed"]] * len(TEXTS)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("in_transaction", [False, pytest.param(True, marks=pytest.mark.long)])
 async def test_no_commit_of_a_reconnecting_pool_is_confirmed(make_each_topology, in_transaction):
     topology = make_each_topology(replicas=1, semi_sync="lossless")
     master, stop, ids, acknowledged = topology.master, threading.Event(), itertools.count(), []
