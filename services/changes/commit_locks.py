@@ -20,7 +20,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from services.changes.steps.blocked_replicas import is_applier, waiting_stops
-from services.changes.steps.fencing import Client, kill_sessions, list_clients
+from services.changes.steps.client_sessions import Client, kill_sessions, list_clients
 from services.model.gtid_text import format_gtids
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet

@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection
 from contextlib import suppress
 
-from services.changes.steps.fencing import kill_client_sessions
+from services.changes.steps.client_sessions import kill_client_sessions
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.mysql.connection import Connection, Login

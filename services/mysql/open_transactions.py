@@ -23,8 +23,8 @@ _TABLE = (
     "CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')) AS seconds FROM information_schema.innodb_trx"
 )
 _REPORT = "SHOW ENGINE INNODB STATUS"
-_LIST = re.compile(r"\nLIST OF TRANSACTIONS FOR EACH SESSION:(.*\n)-{8}\nFILE I/O\n", re.DOTALL)
-"""A report that exceeds 1 MiB lacks one of these headings."""
+_HEADINGS = ("\nLIST OF TRANSACTIONS FOR EACH SESSION:", "\nFILE I/O\n")
+"""A report that exceeds 1 MiB lacks one of these, and some transactions."""
 _ENTRY = re.compile(
     r"^---TRANSACTION \d+, (?!not started)(?:ACTIVE (?:\(PREPARED\) )?(?P<seconds>\d+) sec)?.*\n"
     r"(?:mysql tables in use .*\n)?"
@@ -48,19 +48,23 @@ class OpenTransaction:
 
 
 async def read_open_transactions(
-    query: Callable[[str], Awaitable[list[list[Row]]]], *others: str
+    query: Callable[[str], Awaitable[list[list[Row]]]], *others: str, needs_all: bool = False
 ) -> tuple[list[OpenTransaction], list[list[Row]]]:
-    """Return the transactions, and the rows of ``others``, which share the round trip. Raises MySQLError."""
+    """Return the transactions, and the rows of ``others``, which share the round trip. Raises MySQLError.
+
+    Without ``needs_all``, some transactions may be missing if hundreds of them run long statements.
+    """
     try:
         *results, rows = await query("; ".join((*others, _TABLE)))
     except StatementError as error:
         if error.errno != UNCONVERTIBLE_TEXT:
             raise
         *results, (report,) = await query("; ".join((*others, _REPORT)))
-        if (listed := _LIST.search(str(report["Status"]))) is None:
+        status = str(report["Status"])
+        if needs_all and not all(heading in status for heading in _HEADINGS):
             text = "its open transactions cannot be listed, because InnoDB's status report is too long"
             raise StatementError(error.key, text, error.errno) from None
-        entries = (entry.groupdict() for entry in _ENTRY.finditer(listed[1]))
+        entries = (entry.groupdict() for entry in _ENTRY.finditer(status))
         rows = [entry | {"has_statement": entry["statement"] is not None} for entry in entries]
     return [_transaction(row) for row in rows], results
 

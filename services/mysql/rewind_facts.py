@@ -47,7 +47,8 @@ _ON_DELETE, _ON_UPDATE = 1 | 2, 4 | 8  # CASCADE or SET NULL
 
 
 async def count_open_transactions(connection: Connection) -> int:
-    transactions, _ = await read_open_transactions(partial(connection.query, timeout=_SECONDS))
+    query = partial(connection.query, timeout=_SECONDS)
+    transactions, _ = await read_open_transactions(query, needs_all=True)
     return sum(transaction.has_changes or transaction.has_locks for transaction in transactions)
 
 

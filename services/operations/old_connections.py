@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from services.changes.change import ChangeRun
 from services.changes.runner import ChangeRunner
-from services.changes.steps.fencing import kill_sessions, list_clients
+from services.changes.steps.client_sessions import kill_sessions, list_clients
 from services.model.plurals import name_list, pluralize
 from services.mysql.active_clients import list_connections
 from services.mysql.errors import MySQLError

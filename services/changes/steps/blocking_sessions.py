@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
+from services.model.commit_wait import WAITING_STATES
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.open_transactions import read_open_transactions
@@ -34,6 +35,8 @@ class BlockingSession:
     account: str
     what: str
     is_rolling_back: bool = False
+    is_committing: bool = False
+    """Whether it is committing on MariaDB, where a KILL would confirm commits that no replica has."""
 
     def __str__(self) -> str:
         return f"session {self.id} of {self.account} {self.what}"
@@ -54,7 +57,7 @@ async def wait_until_unblocked(step: Step, env: Environment, master: FencedSessi
                 step, f"{step.source} could not be set read-only at once: {format_blockers(blockers)}; {fix}"
             )
         for blocker in blockers:
-            if kills and not blocker.is_rolling_back and blocker.id not in killed:
+            if kills and not (blocker.is_rolling_back or blocker.is_committing or blocker.id in killed):
                 killed.add(blocker.id)
                 await _kill(step, env, master, blocker)
         await env.supervisor.reconsider(step, waited)
@@ -88,7 +91,13 @@ async def blocking_sessions(
     open_for = {one.session: one.seconds for one in transactions if one.has_changes}
     clients = (row for row in rows if row["User"] not in ("system user", "event_scheduler", ours["user"]))
     return [
-        BlockingSession(int(row["Id"]), f"{row['User']}@{row['Host']}", what, row["Command"] == "Killed")
+        BlockingSession(
+            int(row["Id"]),
+            f"{row['User']}@{row['Host']}",
+            what,
+            is_rolling_back=row["Command"] == "Killed",
+            is_committing=session.dialect.mariadb and str(row["State"]).lower() in WAITING_STATES,
+        )
         for row in clients
         if row["State"] not in READ_LOCK_STATES  # these are themselves blocked by the pending SET read_only
         and (what := _blocking_activity(row, open_for.get(int(row["Id"])), longer_than))

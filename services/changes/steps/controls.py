@@ -10,7 +10,8 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocked_replicas import check_no_waiting_stop
 from services.changes.steps.channel_settings import UNREADABLE_CHANNEL
-from services.changes.steps.fencing import fence, kill_waiting_writers
+from services.changes.steps.client_sessions import kill_waiting_writers
+from services.changes.steps.fencing import fence
 from services.changes.steps.reconnects import expecting_reconnect
 from services.changes.steps.relay_logs import (
     channel_and_executed,

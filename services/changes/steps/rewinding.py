@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.fencing import kill_client_sessions, kill_dump_threads
+from services.changes.steps.client_sessions import kill_client_sessions, kill_dump_threads
 from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.model.gtid_text import parse_gtids
 from services.model.mariadb_gtid import MariadbGtidSet

@@ -27,7 +27,8 @@ from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError, StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import blocking_sessions, format_blockers
-from services.changes.steps.fencing import Client, exempt_accounts_on, kill_sessions, list_clients
+from services.changes.steps.client_sessions import Client, kill_sessions, list_clients
+from services.changes.steps.fencing import exempt_accounts_on
 from services.changes.steps.following import set_start_position
 from services.changes.steps.promotion_actions import apply_semi_sync_source, semi_sync_source
 from services.changes.steps.takeover_checks import (

@@ -20,7 +20,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.ahead_of_log import reconnect_if_ahead
 from services.changes.steps.channel_changes import resume_gtid, use_position
-from services.changes.steps.fencing import WAITING_COMMITS
+from services.changes.steps.client_sessions import WAITING_COMMITS
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.reconnects import expecting_reconnect
 from services.changes.steps.relay_logs import channel_of

@@ -57,7 +57,7 @@ async def test_semi_sync_stays_on_while_the_master_stays_writable(make_each_topo
         report = master.query("SHOW ENGINE INNODB STATUS")[0]["Status"]
         return any(int(rows) > ROWS for rows in re.findall(r"undo log entries (\d+)", report))
 
-    threads = [threading.Thread(target=work, daemon=True) for work in (batch, write, write, write)]
+    threads = [threading.Thread(target=work, daemon=True) for work in (batch, *[write] * 30)]
     for thread in threads:
         thread.start()
     try:

@@ -3,20 +3,24 @@
 import asyncio
 import itertools
 import threading
-from contextlib import ExitStack, contextmanager, suppress
+import time
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 
 import pymysql
 import pytest
 
 from services.changes.steps.blocking_sessions import blocking_sessions
+from services.changes.steps.client_sessions import kill_waiting_writers
 from services.changes.steps.fencing import fence
 from services.mysql.commit_look import CommitSampler
+from services.mysql.errors import StatementError
 from services.mysql.open_transactions import read_open_transactions
 from services.mysql.poll import PolledServer
 from services.mysql.session import FencedSession
 from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import login_of
+from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import connect
 from tests.support.waiting import wait_until, wait_until_async
 
@@ -127,7 +131,77 @@ async def test_no_commit_of_a_reconnecting_pool_is_confirmed(make_each_topology,
 
 
 def committing(server):
-    return sum(str(row["Info"]).startswith(("INSERT", "COMMIT")) for row in server.query("SHOW PROCESSLIST"))
+    rows = server.query("SHOW PROCESSLIST")
+    return sum("commit" in str(row["State"]).lower() or "semi-sync" in str(row["State"]) for row in rows)
+
+
+@asynccontextmanager
+async def stuck(topology, writes, key=None):
+    """Start the writes, which wait for a replica. Yield a fenced session, and the outcomes of each write."""
+    topology.replicas[0].execute("STOP REPLICA IO_THREAD")
+    with ExitStack() as stack:
+        outcomes = [stack.enter_context(running(topology, *write))[1] for write in writes]
+        await asyncio.to_thread(wait_until, lambda: committing(topology.master) == len(writes))
+        session = await FencedSession.open(
+            key or topology.master.key, login_of(topology), FakeLease(), timeout=10
+        )
+        stack.callback(session.abort)
+        yield session, outcomes
+
+
+def inserts(count, text=b"''"):
+    return [(b"INSERT INTO app.notes VALUES (%d, %s)" % (row, text),) for row in range(count)]
+
+
+@pytest.mark.long
+async def test_a_slow_second_login_leaves_the_kills_to_the_next_attempt(make_mariadb_topology):
+    topology = make_mariadb_topology(replicas=1, semi_sync="lossless")
+    topology.master.execute(TABLE)
+    async with (
+        Proxy(topology.master.key) as proxy,
+        stuck(topology, inserts(5), proxy.key) as (session, outcomes),
+    ):
+        proxy.delay_next(0.65)
+        began = time.monotonic()
+        await fence(session, step="1", timeout=10)
+        assert time.monotonic() - began > 1, "the first SET had too little time left"
+    assert outcomes == [["failed"]] * 5
+
+
+@pytest.mark.long
+async def test_a_master_is_fenced_although_its_status_report_is_truncated(make_topology):
+    topology = make_topology(replicas=1, semi_sync="lossless", options={"max-connections": "500"})
+    topology.master.execute(TABLE)
+    async with stuck(topology, inserts(400, EMOJI + b" '" + b"a" * 3500 + b"'")) as (session, outcomes):
+        with pytest.raises(StatementError, match="too long"):
+            await read_open_transactions(session.read_all, needs_all=True)
+        await fence(session, step="1", timeout=10)
+    assert outcomes == [["failed"]] * 400
+
+
+@pytest.mark.long
+async def test_a_takeover_does_not_kill_commits_on_mariadb(make_mariadb_topology):
+    topology = make_mariadb_topology(replicas=1, semi_sync="lossless")
+    topology.master.execute(TABLE)
+    async with stuck(topology, inserts(5)) as (session, _):
+        assert [blocker.is_committing for blocker in await blocking_sessions(session, longer_than=0)] == [
+            True
+        ] * 5
+
+
+@pytest.mark.long
+async def test_a_commit_that_looks_like_a_read_is_killed_too(make_mariadb_topology):
+    topology = make_mariadb_topology(replicas=1, semi_sync="lossless")
+    topology.master.execute(TABLE)
+    first, (second,) = inserts(2)
+    async with stuck(topology, [first, ("SET autocommit = 0", second, "SET autocommit = 1")]) as (
+        session,
+        outcomes,
+    ):
+        await kill_waiting_writers(session, step="1")
+        topology.master.execute("SET GLOBAL rpl_semi_sync_master_enabled = 0")
+        await asyncio.to_thread(wait_until, lambda: all(outcomes))
+    assert outcomes == [["failed"]] * 2
 
 
 @pytest.mark.long

@@ -1,0 +1,125 @@
+"""Lists and kills the client connections of a server."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from services.model.commit_wait import WAITING_STATES, WaitCause
+from services.mysql.errors import StatementError
+from services.mysql.session import FencedSession
+from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication, is_foreign_write, is_read
+
+__all__ = [
+    "KILL_DENIED",
+    "WAITING_COMMITS",
+    "Client",
+    "kill_client_sessions",
+    "kill_dump_threads",
+    "kill_sessions",
+    "kill_waiting_writers",
+    "list_clients",
+]
+
+WAITING_COMMITS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'"
+_NO_SUCH_THREAD, KILL_DENIED = 1094, 1095
+_IGNORED_KILL_ERRORS = frozenset({_NO_SUCH_THREAD, KILL_DENIED, 3170, 1227})
+"""KILL errors to ignore: the session is gone, or belongs to the system or a more privileged account."""
+_COMMITTING: Mapping[WaitCause | None, int] = {WaitCause.SERVER: 1, WaitCause.ACKNOWLEDGEMENT: 2}
+"""The order in which MariaDB's committing sessions are killed, after all others."""
+_SESSIONS = "SHOW PROCESSLIST"
+"""Avoids information_schema.processlist, which can crash MariaDB (see services/mysql/dialect.py)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Client:
+    """A client connection that has not been killed."""
+
+    id: int
+    user: str
+    host: str
+    is_idle: bool
+    is_writing: bool
+    commit_wait: WaitCause | None
+    waits_for_read_lock: bool
+    """Whether a global read lock holds up its statement, unless that only configures replication."""
+
+
+async def list_clients(session: FencedSession) -> list[Client]:
+    """List the connections of other programs. One that shares our user is recognized only while it writes."""
+    (ours,), rows = await session.read_all("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user", _SESSIONS)
+    return [
+        Client(
+            id=int(row["Id"]),
+            user=str(row["User"]),
+            host=str(row["Host"]),
+            is_idle=row["Command"] == "Sleep",
+            is_writing=bool(row["Info"]) and not is_read(str(row["Info"])),
+            commit_wait=WAITING_STATES.get(str(row["State"]).lower()),
+            waits_for_read_lock=row["State"] in READ_LOCK_STATES
+            and not changes_replication(str(row["Info"])),
+        )
+        for row in rows
+        if row["User"] not in ("system user", "event_scheduler")
+        and (row["User"] != ours["user"] or is_foreign_write(str(row["Info"]), str(row["State"])))
+        and row["Command"] != "Killed"
+        and not str(row["Command"]).startswith("Binlog Dump")
+    ]
+
+
+async def kill_client_sessions(session: FencedSession, *, step: str) -> frozenset[int]:
+    """Kill all client connections, and return their IDs."""
+    clients = await list_clients(session)
+    await kill_sessions(session, clients, step=step)
+    return frozenset(client.id for client in clients)
+
+
+async def kill_dump_threads(session: FencedSession, *, step: str) -> list[str]:
+    """Disconnect the readers of the binary log, and return their accounts."""
+    rows = [row for row in await session.read(_SESSIONS) if str(row["Command"]).startswith("Binlog Dump")]
+    await _kill(session, (int(row["Id"]) for row in rows), step)
+    return [f"{row['User']}@{row['Host']}" for row in rows]
+
+
+async def kill_sessions(session: FencedSession, clients: Iterable[Client], *, step: str) -> None:
+    """Kill idle connections last: their locks keep the waiting statements from committing meanwhile."""
+    ordered = sorted(clients, key=lambda client: (client.is_idle, client.id))
+    if not session.dialect.mariadb:
+        await _kill(session, (client.id for client in ordered), step)
+    elif ordered:
+        await session.act(_kill_with_commits_last(ordered), step=step)
+
+
+def _kill_with_commits_last(clients: Sequence[Client]) -> str:
+    """Return MariaDB's statement. Killing the session that waits for a replica confirms its whole group.
+
+    It is a single statement, so that no new commit joins a group between two KILLs.
+    """
+    kills = "".join(
+        f"IF NOT denied THEN KILL {client.id}; END IF; "
+        if client.commit_wait is WaitCause.ACKNOWLEDGEMENT
+        else f"KILL {client.id}; "
+        for client in sorted(clients, key=lambda client: _COMMITTING.get(client.commit_wait, 0))
+    )
+    return (
+        "BEGIN NOT ATOMIC DECLARE denied BOOL DEFAULT FALSE; "
+        f"DECLARE CONTINUE HANDLER FOR {_NO_SUCH_THREAD} BEGIN END; "
+        f"DECLARE CONTINUE HANDLER FOR {KILL_DENIED} SET denied = TRUE; {kills}END"
+    )
+
+
+async def _kill(session: FencedSession, thread_ids: Iterable[int], step: str) -> None:
+    for thread_id in thread_ids:
+        try:
+            await session.act(f"KILL {thread_id}", step=step)
+        except StatementError as error:
+            if error.errno not in _IGNORED_KILL_ERRORS:
+                raise
+
+
+async def kill_waiting_writers(session: FencedSession, *, step: str) -> None:
+    """Kill the connections that run a write while a commit waits for a semi-sync replica."""
+    if any(int(row["Value"]) for row in await session.read(WAITING_COMMITS)):
+        clients = await list_clients(session)
+        writers = [client for client in clients if client.is_writing or client.commit_wait in _COMMITTING]
+        await kill_sessions(session, writers, step=step)
