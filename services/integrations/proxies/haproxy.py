@@ -11,7 +11,7 @@ from itertools import chain
 
 from services.analysis.binlog_sources import why_log_differs
 from services.analysis.readers import RETIRED_READER, ReadState, ReadVerdicts
-from services.model.instance import Instance
+from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
 from services.model.topology.tree import Cluster, Topology
@@ -69,6 +69,8 @@ def agent_check_response(
     # A detached replica is also a master, but it must not receive this cluster's clients.
     if why := _why_not_writer(server, cluster) if named is cluster else "not in the cluster":
         return f"down #{why}"
+    if _has_stopped(server, topology):  # its `down` would disconnect the waiting clients that are trying it
+        return "drain"
     # Writers start disabled, or all would be up until their first check.
     return "ready up" if server.is_last_check_valid else ""
 
@@ -82,6 +84,14 @@ def _why_not_writer(server: Instance, cluster: Cluster) -> str:
     if server.key != cluster.master_key:
         return "not the master"
     return "read-only" if server.read_only else ""
+
+
+def _has_stopped(master: Instance, topology: Topology) -> bool:
+    """Return whether the master's port is closed, for this node and for its replicas."""
+    if master.last_check_outcome is not CheckOutcome.REFUSED:
+        return False
+    states = {one.receiver_state for one in topology.replicas_of(master.key) if one.is_last_check_valid}
+    return ThreadState.OTHER in states and ThreadState.RUNNING not in states
 
 
 def _reader_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) -> str:

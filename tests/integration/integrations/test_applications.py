@@ -157,7 +157,6 @@ def test_a_reader_outlasts_a_full_server_and_a_lost_account_and_is_drained(clust
 
 
 @pytest.mark.long
-@pytest.mark.alone  # the failover and 2,000 connections must fit into the template's 10 s
 async def test_a_crowd_waits_for_a_master_for_a_bounded_time(cluster, proxy):
     async def greeted():
         reader, writer = await asyncio.open_connection("127.0.0.1", proxy.port)
@@ -181,6 +180,18 @@ async def test_a_crowd_waits_for_a_master_for_a_bounded_time(cluster, proxy):
     delays = [at - min(times) for at in times]
     print(f"after the first: median {statistics.median(delays):.2f} s, last {max(delays):.2f} s")
     assert all(served), f"{served.count(False)} clients were not served\n{cluster.diagnostics()}"
+
+
+@pytest.mark.long
+def test_a_stopped_master_gets_clients_again_once_it_is_writable(cluster, proxy):
+    master = cluster.servers[0]
+    cluster.until(lambda: target(cluster, proxy.port) == master.port)
+    run_command(cluster, "disable-global-recoveries")
+    master.kill()
+    cluster.until(lambda: f"{master.port} enters drain state" in proxy.log_text)
+    master.start()
+    master.execute("SET GLOBAL read_only = 0")
+    cluster.until(lambda: target(cluster, proxy.port) == master.port)
 
 
 @pytest.mark.long

@@ -24,6 +24,24 @@ LOGGING_FIELDS = {"log_bin_enabled": True, "log_replica_updates_enabled": True, 
 PROTECTED_FIELDS = {"durability": DurabilityRecord(protection=Protection.PROTECTED)}
 
 
+@pytest.mark.parametrize(
+    ("outcome", "receivers", "expected"),
+    [
+        (CheckOutcome.REFUSED, [ThreadState.OTHER, ThreadState.STOPPED], "drain"),
+        (CheckOutcome.REFUSED, [ThreadState.OTHER, ThreadState.RUNNING], ""),
+        (CheckOutcome.REFUSED, [ThreadState.STOPPED], ""),
+        (CheckOutcome.UNREACHABLE, [ThreadState.OTHER], ""),
+        (CheckOutcome.OK, [ThreadState.OTHER], "ready up"),
+    ],
+)
+def test_a_master_is_drained_only_if_its_port_is_closed_to_its_replicas_too(outcome, receivers, expected):
+    replicas = (
+        replica(InstanceKey(f"r{n}", 3306), M, receiver_state=state) for n, state in enumerate(receivers)
+    )
+    topology = snapshot((master(M, suggested_cluster_alias="orders", last_check_outcome=outcome), *replicas))
+    assert agent_check_response(f"writer {M} orders", topology, {}, default_port=3306) == expected
+
+
 def _response(line: str, of_master: dict, of_replica: dict) -> str:
     servers = (
         master(M, suggested_cluster_alias="orders", **of_master),
