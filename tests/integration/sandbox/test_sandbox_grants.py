@@ -337,8 +337,7 @@ async def test_privileges_from_a_role_count_only_if_it_is_a_default_role(
     )
     try:
         message = await _privilege_problems(topology, replica)
-        assert message.startswith(f"{revoked}: GRANT {revoked} ON *.* TO ")
-        assert "as a default role" in message
+        assert message.startswith(f"{revoked} (or a default role that grants it): GRANT {revoked} ON *.* TO ")
         _as_root(replica, to_default)
         assert await _privilege_problems(topology, replica) == ""
     finally:
