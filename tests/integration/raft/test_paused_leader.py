@@ -110,16 +110,16 @@ def _resume(setup: RaftNodes, paused: Node, leader: Process) -> None:
 
 def _check_a_pause_during_a_recovery(setup: RaftNodes, pause_hook: PauseHook) -> None:
     """Pause the Leader between its last preparation and making the candidate writable."""
-    topology, paused = setup.topology, setup.leader()
-    leader = paused.actor("leader")
+    topology = setup.topology
     for node in setup.nodes:
         node.wait_settled(topology.master, topology.replicas)
     for server in topology.replicas:
         start_general_log(server)
+    leaders = {node: node.actor("leader") for node in setup.nodes}  # the lead may change until the kill
     pause_hook.arm()
     topology.master.kill()
     wait_until(lambda: pause_hook.stopped, 30, setup.diagnostics)
-    assert leader.is_paused
+    ((paused, leader),) = (item for item in leaders.items() if item[1].is_paused)
     assert not _writable(list(topology.replicas)), "no server is writable yet"
     new_leader = _wait_for_other_leader(setup, paused)
     (promoted,) = wait_until(lambda: _writable(list(topology.replicas)), 30, setup.diagnostics)
