@@ -87,7 +87,10 @@ async def test_a_full_disk_is_detected_and_only_reported(topology: MySQLTopology
         async with live_node(topology, tmp_path, **QUICK) as node:
             Writers(topology.master, topology.accounts.application)
             await node.until(lambda: finding(node, "MasterWithStuckCommits"))
-            assert "disk is full, so its commits hang" in finding(node, "MasterWithStuckCommits")
+            # Only MariaDB's process list says that a commit waits for disk space.
+            is_certain = "MariaDB" in topology.master.variable("version")
+            cause = "disk is full, so its commits hang" if is_certain else "the disk is full or stalled"
+            assert cause in finding(node, "MasterWithStuckCommits")
             await node.until(lambda: node.messages_containing("only reported"))
             await asyncio.sleep(2)
             assert_only_reported(node)
