@@ -23,7 +23,7 @@ class BusyApplierSession:
 
     async def read_all(self, *_: str) -> list[list[dict[str, Any]]]:
         thread = {"Id": 1, "User": "system user", "Command": "Query", "State": "updating"}
-        return [[thread], [], [{"Value": next(self._work)}]]
+        return [[thread], [{"Value": next(self._work)}], []]
 
 
 @pytest.mark.parametrize(("several", "step", "ends"), [(False, 1, False), (True, 1, True), (False, 0, True)])
