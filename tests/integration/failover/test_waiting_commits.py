@@ -180,7 +180,7 @@ async def test_a_master_is_fenced_although_its_status_report_is_truncated(make_t
 
 
 @pytest.mark.long
-async def test_a_takeover_does_not_kill_commits_on_mariadb(make_mariadb_topology):
+async def test_waiting_commits_on_mariadb_are_marked_as_committing(make_mariadb_topology):
     topology = make_mariadb_topology(replicas=1, semi_sync="lossless")
     topology.master.execute(TABLE)
     async with stuck(topology, inserts(5)) as (session, _):
