@@ -39,7 +39,8 @@ class BlockingSession:
     """Whether it is committing on MariaDB, where a KILL would confirm commits that no replica has."""
 
     def __str__(self) -> str:
-        return f"session {self.id} of {self.account} {self.what}"
+        text = f"session {self.id} of {self.account} {self.what}"
+        return f"{text}, and is committing" if self.is_committing else text
 
 
 async def wait_until_unblocked(step: Step, env: Environment, master: FencedSession) -> None:
@@ -49,10 +50,7 @@ async def wait_until_unblocked(step: Step, env: Environment, master: FencedSessi
     while blockers := await blocking_sessions(master):  # a killed session holds locks until it rolls back
         waited = time.monotonic() - began
         if waited > (env.timing.prepare if kills else env.timing.obstacles):
-            flag = (
-                f", or repeat the request with --{END_TRANSACTIONS} (?{END_TRANSACTIONS}=true) to kill them"
-            )
-            fix = f"wait for them to finish{'' if kills else flag}"
+            fix = _advice(blockers, kills=kills)
             raise StepFailedError(
                 step, f"{step.source} could not be set read-only at once: {format_blockers(blockers)}; {fix}"
             )
@@ -63,6 +61,20 @@ async def wait_until_unblocked(step: Step, env: Environment, master: FencedSessi
         await env.supervisor.reconsider(step, waited)
         await asyncio.sleep(backoff.next())
         # InnoDB refreshes innodb_trx only if the table has not been read for 0.1 s.
+
+
+def _advice(blockers: list[BlockingSession], *, kills: bool) -> str:
+    if any(blocker.is_committing for blocker in blockers):
+        return (
+            "check its semi-sync replicas and its disk, and do not kill a session that is committing, "
+            "because that would confirm commits that no replica has"
+        )
+    if kills:
+        return "wait for them to finish"
+    return (
+        "wait for them to finish, or repeat the request with "
+        f"--{END_TRANSACTIONS} (?{END_TRANSACTIONS}=true) to kill them"
+    )
 
 
 async def _kill(step: Step, env: Environment, master: FencedSession, session: BlockingSession) -> None:

@@ -13,13 +13,17 @@ import pytest
 from services.changes.steps.blocking_sessions import blocking_sessions
 from services.changes.steps.client_sessions import kill_waiting_writers
 from services.changes.steps.fencing import fence
+from services.model.records.recoveries import JournalPhase
 from services.mysql.commit_look import CommitSampler
 from services.mysql.errors import StatementError
 from services.mysql.open_transactions import read_open_transactions
 from services.mysql.poll import PolledServer
 from services.mysql.session import FencedSession
+from services.planning.operations.takeover import END_TRANSACTIONS
+from services.planning.step_kinds import StepKind
 from tests.support.changes.fakes import FakeLease
-from tests.support.changes.recovery_harness import login_of
+from tests.support.changes.recovery_harness import RecoveryHarness, login_of
+from tests.support.changes.takeovers import take_over
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.servers import connect
 from tests.support.waiting import wait_until, wait_until_async
@@ -130,8 +134,8 @@ async def test_no_commit_of_a_reconnecting_pool_is_confirmed(make_each_topology,
     assert not acknowledged
 
 
-def committing(server):
-    rows = server.query("SHOW PROCESSLIST")
+def committing(server, seconds=0):
+    rows = (row for row in server.query("SHOW PROCESSLIST") if int(row["Time"] or 0) >= seconds)
     return sum("commit" in str(row["State"]).lower() or "semi-sync" in str(row["State"]) for row in rows)
 
 
@@ -180,13 +184,32 @@ async def test_a_master_is_fenced_although_its_status_report_is_truncated(make_t
 
 
 @pytest.mark.long
-async def test_waiting_commits_on_mariadb_are_marked_as_committing(make_mariadb_topology):
+@pytest.mark.parametrize("argument", ["", END_TRANSACTIONS])
+async def test_a_takeover_on_mariadb_neither_kills_waiting_commits_nor_advises_it(
+    make_mariadb_topology, argument
+):
     topology = make_mariadb_topology(replicas=1, semi_sync="lossless")
     topology.master.execute(TABLE)
-    async with stuck(topology, inserts(5)) as (session, _):
-        assert [blocker.is_committing for blocker in await blocking_sessions(session, longer_than=0)] == [
-            True
-        ] * 5
+    harness, outcomes = RecoveryHarness(topology), []
+    harness.timing = replace(harness.timing, obstacles=0.5, prepare=2)
+    with ExitStack() as stack:
+
+        async def block():
+            topology.replicas[0].execute("STOP REPLICA IO_THREAD")
+            outcomes.extend(stack.enter_context(running(topology, *write))[1] for write in inserts(5))
+            await asyncio.to_thread(wait_until, lambda: committing(topology.master, seconds=1) == 5)
+
+        harness.journal.at(StepKind.CHECK_TAKEOVER, JournalPhase.INTENT, block)
+        error = (await take_over(harness, argument=argument)).error
+        assert outcomes == [[]] * 5
+        assert error.count(", and is committing") == 5
+        assert "do not kill" in error
+        assert END_TRANSACTIONS not in error
+        topology.replicas[0].execute("START REPLICA IO_THREAD")
+        await asyncio.to_thread(wait_until, lambda: all(outcomes))
+    assert outcomes == [["acknowledged"]] * 5
+    assert (await take_over(harness, argument=argument)).error == ""
+    assert len(topology.replicas[0].query("SELECT id FROM app.notes")) == 5
 
 
 @pytest.mark.long
