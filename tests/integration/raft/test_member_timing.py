@@ -30,6 +30,7 @@ async def test_wall_clock_jumps_do_not_affect_leadership(tmp_path: Path) -> None
         "FAKETIME_TIMESTAMP_FILE": str(clock),
         "FAKETIME_NO_CACHE": "1",
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        "FAKETIME_FORCE_MONOTONIC_FIX": "0",  # otherwise threads spin for the GIL, and miss heartbeats
     }
     async with running_members(tmp_path, environment=faked) as setup:
         leader = await setup.leader()
