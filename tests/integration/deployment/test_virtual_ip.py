@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import subprocess
 import tempfile
 import time
 from contextlib import ExitStack
@@ -54,13 +55,17 @@ class Site:
             cleanups.callback(node.destroy)
         self.logs = []
 
-    def start_keepalived(self, server):
+    def install_check(self, server):
         folder = Path(tempfile.mkdtemp(dir="/run"))  # keepalived refuses a script below a public folder
         self._cleanups.callback(shutil.rmtree, folder)
         shutil.copy(_RECIPE / "may-hold-address", folder)
         account = self.topology.accounts.orchestray
         login = f"host={server.host}\nport={server.port}\nuser={account.user}\npassword={account.password}"
         (folder / "client.cnf").write_text(f"[client]\n{login}\n")
+        return folder
+
+    def start_keepalived(self, server):
+        folder = self.install_check(server)
         text = (_RECIPE / "keepalived.conf").read_text()
         for shown, real in {
             "orc-1:3307 orc-2:3307 orc-3:3307": " ".join(self.agents),
@@ -127,6 +132,7 @@ def test_the_address_follows_the_master_and_stays_while_no_leader_answers(server
         master.pause()  # for longer than the check's timeout
         site.assert_holders_stay(master)
         master.resume()
+        site.assert_holders_stay(master)
         master.execute("SET GLOBAL read_only = ON")
         site.wait_holders()
         master.execute("SET GLOBAL read_only = OFF")
@@ -143,3 +149,19 @@ def test_the_address_follows_the_master_and_stays_while_no_leader_answers(server
         second.stop()
         successor.kill()
         site.wait_holders()
+
+
+def test_a_slow_check_does_not_reclaim_an_address_that_was_released_meanwhile(mariadbd):
+    with ExitStack() as cleanups:
+        site = Site(mariadbd, cleanups)
+        master, host = site.topology.master, site.hosts[0]
+        script = site.install_check(master) / "may-hold-address"
+        words = [*host.command_prefix, "bash", "-x", script, str(master.key), "orders", ADDRESS, *site.agents]
+        run("ip", "-n", host.name, "address", "add", f"{ADDRESS}/24", "dev", "wire")
+        run(*words)
+        master.pause()
+        with subprocess.Popen(words, stderr=subprocess.PIPE, text=True) as check:
+            assert any("SELECT" in line for line in check.stderr)
+            run("ip", "-n", host.name, "address", "delete", f"{ADDRESS}/24", "dev", "wire")
+            master.resume()
+            assert check.wait(30) == 1
