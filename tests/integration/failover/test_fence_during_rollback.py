@@ -23,9 +23,9 @@ ROWS = 400_000
 
 @pytest.mark.parametrize("comment", ["", "\N{GRINNING FACE}"], ids=["ascii", "emoji"])
 async def test_semi_sync_stays_on_while_the_master_stays_writable(make_each_topology, comment):
-    topology = make_each_topology(
-        replicas=1, semi_sync="lossless", options={"innodb-buffer-pool-size": "16M"}
-    )
+    # On MySQL, killed commits keep their connections, and the pool adds more in each attempt.
+    options = {"innodb-buffer-pool-size": "16M", "max-connections": "500"}
+    topology = make_each_topology(replicas=1, semi_sync="lossless", options=options)
     master, account, stop, acknowledged = (
         topology.master,
         topology.accounts.application,
