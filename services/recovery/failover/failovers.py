@@ -21,6 +21,8 @@ from services.recovery.resumption import Resumption
 
 __all__ = ["Failovers"]
 
+_ATTEMPTS = 3
+
 
 class Failovers:
     """Handles automatic and requested failovers on the leader's event loop."""
@@ -78,9 +80,12 @@ class Failovers:
                 view = await self._cluster_ids.identify(view)
             except NoClusterIdError as error:
                 raise ChangeRefusedError(str(error)) from None
-        await self._context.silent.wait_for_witness_test(view.cluster.id)
-        if request.accept_loss:
-            await self._resumption.resume_now(view.cluster.id, lease)
+        for _ in range(_ATTEMPTS):  # a witness test can begin while the store is read
+            await self._context.silent.wait_for_witness_test(view.cluster.id)
+            if request.accept_loss:
+                await self._resumption.resume_now(view.cluster.id, lease)
+            if not self._context.silent.is_testing(view.cluster.id):
+                break
         active = self._runner.active(view.cluster.id)
         if active is None or active.lock.yields_to_failover:
             active = Failover(self._context, view, finding, request, lease).start(lease)

@@ -79,9 +79,12 @@ class SilentMasters:
             watch.master.key == key and watch.is_connect_unanswered for watch in self._silences.values()
         )
 
+    def is_testing(self, cluster_id: str) -> bool:
+        return self._context.states.of(cluster_id) is State.CHECKING_BY_WITNESS
+
     async def wait_for_witness_test(self, cluster_id: str) -> None:
         """Wait until no witness in the cluster is being restarted. Statement timeouts bound the wait."""
-        while self._context.states.of(cluster_id) is State.CHECKING_BY_WITNESS:  # noqa: ASYNC110
+        while self.is_testing(cluster_id):  # noqa: ASYNC110
             await asyncio.sleep(0.02)
 
     def without_witness_restarts(self, replicas: Iterable[Instance]) -> tuple[Instance, ...]:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
 from services.host.times import utc_now
@@ -137,6 +138,25 @@ async def test_force_replaces_a_candidate_that_hung_while_it_was_made_writable(
         harness.master.key,
         hung.key,
     }
+
+
+async def test_force_waits_for_a_witness_test_that_begins_while_it_reads_the_store(
+    harness: RecoveryHarness, node: CoordinatorNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await record_cluster(node)
+    harness.master.kill()
+    view, read, holds = await node.view(), node.store.journal.open_recoveries, []
+
+    async def begin_witness_test():
+        if not holds:
+            holds.append(node.coordinator.runner.states.enter(CLUSTER, State.CHECKING_BY_WITNESS))
+            asyncio.get_running_loop().call_later(1, holds[0].end)
+        return await read()
+
+    monkeypatch.setattr(node.store.journal, "open_recoveries", begin_witness_test)
+    promoted = harness.server(await force(node, view))
+    assert holds
+    assert (harness.writable(), harness.rows(promoted)) == ([promoted], {1})
 
 
 async def test_force_replaces_a_master_that_is_read_only(
