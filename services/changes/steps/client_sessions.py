@@ -33,7 +33,7 @@ _SESSIONS = "SHOW PROCESSLIST"
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """A client connection that has not been killed."""
+    """A client connection."""
 
     id: int
     user: str
@@ -45,8 +45,11 @@ class Client:
     """Whether a global read lock holds up its statement, unless that only configures replication."""
 
 
-async def list_clients(session: FencedSession) -> list[Client]:
-    """List the connections of other programs. One that shares our user is recognized only while it writes."""
+async def list_clients(session: FencedSession, *, to_kill: bool = False) -> list[Client]:
+    """List the connections of other programs. One that shares our user is recognized only while it writes.
+
+    ``to_kill`` adds those that MariaDB shows as killed, because after KILL QUERY they are still connected.
+    """
     (ours,), rows = await session.read_all("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user", _SESSIONS)
     return [
         Client(
@@ -62,14 +65,14 @@ async def list_clients(session: FencedSession) -> list[Client]:
         for row in rows
         if row["User"] not in ("system user", "event_scheduler")
         and (row["User"] != ours["user"] or is_foreign_write(str(row["Info"]), str(row["State"])))
-        and row["Command"] != "Killed"
+        and (row["Command"] != "Killed" or (to_kill and session.dialect.mariadb))
         and not str(row["Command"]).startswith("Binlog Dump")
     ]
 
 
 async def kill_client_sessions(session: FencedSession, *, step: str) -> frozenset[int]:
     """Kill all client connections, and return their IDs."""
-    clients = await list_clients(session)
+    clients = await list_clients(session, to_kill=True)
     await kill_sessions(session, clients, step=step)
     return frozenset(client.id for client in clients)
 
@@ -120,6 +123,6 @@ async def _kill(session: FencedSession, thread_ids: Iterable[int], step: str) ->
 async def kill_waiting_writers(session: FencedSession, *, step: str) -> None:
     """Kill the connections that run a write while a commit waits for a semi-sync replica."""
     if any(int(row["Value"]) for row in await session.read(WAITING_COMMITS)):
-        clients = await list_clients(session)
+        clients = await list_clients(session, to_kill=True)
         writers = [client for client in clients if client.is_writing or client.commit_wait in _COMMITTING]
         await kill_sessions(session, writers, step=step)

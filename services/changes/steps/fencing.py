@@ -95,7 +95,7 @@ class _Unblocker:
         while not pending_set.done():
             if await _is_waiting_for_lock(second, self._session.thread_id):
                 if killed is None or not second.dialect.mariadb:
-                    clients = await list_clients(second)
+                    clients = await list_clients(second, to_kill=True)
                     if second.dialect.mariadb and time.monotonic() > last_chance:
                         break  # the next attempt needs no login
                     await kill_sessions(second, clients, step=self._step)

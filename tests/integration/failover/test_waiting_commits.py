@@ -212,6 +212,23 @@ async def test_a_takeover_on_mariadb_neither_kills_waiting_commits_nor_advises_i
     assert len(topology.replicas[0].query("SELECT id FROM app.notes")) == 5
 
 
+@pytest.mark.parametrize("kill", [fence, pytest.param(kill_waiting_writers, marks=pytest.mark.long)])
+async def test_commits_that_outlast_a_clients_timeout_are_not_confirmed(make_mariadb_topology, kill):
+    topology = make_mariadb_topology(replicas=1, semi_sync="lossless")
+    topology.master.execute(TABLE)
+    async with stuck(topology, inserts(6)) as (session, outcomes):
+
+        def find_queued():
+            ids = [row["Id"] for row in topology.master.query("SHOW PROCESSLIST") if row["State"] == "Commit"]
+            return len(ids) == 5 and ids
+
+        queued = await asyncio.to_thread(wait_until, find_queued)
+        topology.master.execute(*(f"KILL QUERY {one}" for one in queued))
+        await kill(session, step="1")
+        await asyncio.to_thread(wait_until, lambda: all(outcomes))
+    assert outcomes == [["failed"]] * 6
+
+
 @pytest.mark.long
 async def test_a_commit_that_looks_like_a_read_is_killed_too(make_mariadb_topology):
     topology = make_mariadb_topology(replicas=1, semi_sync="lossless")
