@@ -1,5 +1,7 @@
 """A DBA promotes a member that was unreachable when the restarted master became writable again."""
 
+import time
+
 import pytest
 
 from tests.support.changes.dba_actions import (
@@ -61,6 +63,7 @@ def test_the_old_master_is_fenced_if_its_successor_was_started_after_its_death(c
     master, rival = cluster.servers
     master.kill()
     wait_for_finding(cluster, master, "Dead")
+    time.sleep(1.5)  # uptimes are whole seconds, so an earlier start may have preceded the death
     start_and_promote(rival)
     cluster.until(lambda: "was promoted manually" in str(cluster.node.api("audit")))
     with cluster.node_down():
