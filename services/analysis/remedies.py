@@ -9,6 +9,7 @@ from services.analysis.families import Family
 from services.analysis.finding import Finding
 from services.model.abilities import Feature
 from services.model.advice import Command, Prose, joined
+from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
@@ -66,6 +67,8 @@ class RemedyChecker:
         server, policy = self.topology.instances[key], self.policy_of(name, deposed)
         servers, master = self.family.servers(self.topology), self.family.cluster.master_key
         is_forced = not {"--accept-loss", "--force"}.isdisjoint(command.options.split())
+        if name in (REBUILD, REJOIN) and policy.rejoin.is_managed:
+            servers = tuple(_unblocked(peer, name) if peer.key == master else peer for peer in servers)
         if name == REBUILD:
             plan = self._plan_rebuild(server, other, servers, policy)
         elif name == REWIND:
@@ -91,10 +94,6 @@ class RemedyChecker:
         if target.read_only and not target.replication_running:  # a former member may return
             target = replace(target, cluster_id=cluster.id)
             servers = tuple(target if server.key == target.key else server for server in servers)
-        master = self.topology.instances.get(cluster.master_key)
-        if master is not None and master.may_be_waiting_for_ack and policy.rejoin.is_managed:
-            master = replace(master, is_last_check_valid=True)  # the rebuild first holds its writes
-            servers = tuple(master if server.key == master.key else server for server in servers)
         request = RebuildRequest(
             target=target.key, master=cluster.master_key, donor=donor, has_hook=self.has_rebuild_hook
         )
@@ -112,3 +111,13 @@ class RemedyChecker:
             if (Feature.CLONE, privilege) in server.missing_feature_privileges:
                 return Refusal.because(f"on {server.key}, orchestray's account lacks {privilege}")
         return plan
+
+
+def _unblocked(master: Instance, command: str) -> Instance:
+    """Return the master as a rejoin or a rebuild sees it. Each first has the policy unblock its commits."""
+    if not master.may_be_waiting_for_ack or is_excluded_from_automation(master):
+        return master
+    if master.commit_wait is not None and master.commit_wait.executed:
+        return replace(master, is_last_check_valid=True, gtid_binlog_state=master.commit_wait.executed)
+    # Compared with the GTIDs of the last poll, a replica would seem to have extra transactions.
+    return replace(master, is_last_check_valid=True) if command == REBUILD else master

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+from services.changes.cluster_view import FreshViews, patient_view
 from services.healing.durability_keeper import DurabilityKeeper
 from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError
@@ -15,13 +17,16 @@ from services.store.errors import StoreError
 __all__ = ["Donors"]
 
 _POLL_SECONDS = 2.0
+_HANGING_SECONDS = 4.0
+"""Longer than it takes a probe to report that waiting commits block its poll."""
+_REPOLL_SECONDS = 0.1
 
 
 class Donors:
     """Tracks which servers are in use as donors. Use it only from the leader's event loop."""
 
-    def __init__(self, keeper: DurabilityKeeper) -> None:
-        self._keeper = keeper
+    def __init__(self, keeper: DurabilityKeeper, views: FreshViews) -> None:
+        self._keeper, self._views = keeper, views
         self._busy: set[InstanceKey] = set()
 
     def is_busy(self, donor: InstanceKey) -> bool:
@@ -48,3 +53,15 @@ class Donors:
     async def unblock(self, master: InstanceKey, lease: LeaderLease) -> None:
         """Unblock a master whose commits wait for a replica that needs the master in order to rejoin."""
         await self._keeper.make_available(master, lease)
+
+    async def unblock_if_hanging(self, key: InstanceKey, lease: LeaderLease) -> None:
+        """Poll a master, and unblock it if the poll hangs. Until that is reported, it looks healthy."""
+        began = time.monotonic()
+        while (master := (await patient_view(self._views, key)).instance(key)) is not None:
+            if master.may_be_waiting_for_ack:
+                await self.unblock(key, lease)
+                return
+            may_hang = master.is_mariadb and master.semi_sync_master_enabled and master.is_last_check_valid
+            if not may_hang or master.checked_at >= began or time.monotonic() > began + _HANGING_SECONDS:
+                return
+            await asyncio.sleep(_REPOLL_SECONDS)

@@ -76,7 +76,7 @@ class Rebuilds:
     """Starts, resumes and abandons rebuilds. Use it only from the leader's event loop."""
 
     def __init__(self, coordinator: Coordinator, keeper: DurabilityKeeper) -> None:
-        self._runner, self.donors = coordinator.runner, Donors(keeper)
+        self._runner, self.donors = coordinator.runner, Donors(keeper, coordinator.runner.observer)
         self.deletions, self._registering = Deletions(self._runner), asyncio.Lock()
         self._tested: dict[InstanceKey, float] = {}
         coordinator.resumption.register(Driver.REBUILD, self._resume)
@@ -142,9 +142,8 @@ class Rebuilds:
         planner = await self._planner(request, is_automatic=is_automatic)
         planner.deletion = replace(planner.deletion, has_begun=bool(approved), approved=approved)
         await planner.poll()
-        master = planner.view.instance(planner.view.cluster.master_key)
-        if master is not None and master.may_be_waiting_for_ack and request.force and not dry_run:
-            await self.donors.unblock(master.key, lease)
+        if request.force and not dry_run:
+            await self.donors.unblock_if_hanging(planner.view.cluster.master_key, lease)
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         unchecked = await self._check_prerequisites(planner, lease)

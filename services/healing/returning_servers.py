@@ -408,9 +408,7 @@ class ReturningServers:
             return await patient_view(self._observer, loss.master, (key, *others))
 
         if request.name == REJOIN and not dry_run:
-            master = (await patient_view(self._observer, loss.master)).instance(loss.master)
-            if master is not None and master.may_be_waiting_for_ack:
-                await self._rebuilds.donors.unblock(master.key, lease)
+            await self._rebuilds.donors.unblock_if_hanging(loss.master, lease)
         resolved = replace(request, other=loss.master, argument=request.argument or loss.had)
         result = await self._operations.run(resolved, lease, view_of, dry_run=dry_run)
         if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:

@@ -1,6 +1,8 @@
 """The write gate, while a DBA restores, resets, promotes and restarts servers under a real node."""
 
 import time
+from contextlib import contextmanager
+from functools import partial
 
 import pytest
 
@@ -19,6 +21,7 @@ from tests.support.changes.dba_actions import (
     wait_for_finding,
 )
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
 
@@ -36,18 +39,38 @@ def test_an_intermediate_master_whose_channel_is_reset_stays_read_only(server_bi
         assert stays_read_only(middle) and is_writable(master)
 
 
-def test_the_suggested_command_rejoins_the_detached_replica_of_a_pair(server_binary):
+@contextmanager
+def pair_without_its_replica(server_binary):
+    """Detach the only replica under load. On MariaDB, the waiting commits then block the master's polls."""
     with self_healing_cluster(server_binary, 1) as cluster:
-        master, replica = cluster.servers
+        replica = cluster.servers[1]
+        cluster.supervise(replica)
         cluster.start_node().wait_settled()
         cluster.write()
         replica.execute(replica.flavour.to_dialect("STOP REPLICA IO_THREAD"))
         detach(replica)
-        cluster.until(lambda: f"rejoin -i {replica.key}" in cluster.findings(master))
-        run_command(cluster, "rejoin", "-i", replica.key)
+        yield cluster
         cluster.wait_for_write(40)
         cluster.wait_settled()
         cluster.assert_no_data_loss()
+
+
+def test_the_suggested_command_rejoins_the_detached_replica_of_a_pair(server_binary):
+    with pair_without_its_replica(server_binary) as cluster:
+        master, replica = cluster.servers
+        show = partial(orchestray, "show", str(master.key), "-U", cluster.node.url)
+        cluster.until(lambda: "Writes blocked" in show().stdout)
+        shown = cluster.until(lambda: "has no source" in (text := show().stdout) and text)
+        assert f"orchestray -c rejoin -i {replica.key}" in shown, shown
+        run_command(cluster, "rejoin", "-i", replica.key)
+
+
+@pytest.mark.parametrize("command", ["rejoin", "rebuild --confirm"])
+def test_a_detached_replica_can_return_before_the_node_has_noticed_the_waiting_commits(
+    server_binary, command
+):
+    with pair_without_its_replica(server_binary) as cluster:
+        run_command(cluster, *command.split(), "-i", cluster.servers[1].key)
 
 
 def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(server_binary):
