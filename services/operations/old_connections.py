@@ -106,7 +106,7 @@ async def _kill_unless_master(run: ChangeRun) -> tuple[dict[int, str], dict[int,
     )
     try:
         # The list comes first, so that it has no client that has followed a promotion of this server.
-        clients = await list_clients(session)
+        clients = await list_clients(session, to_kill=True)
         was_standby = old in env.state.before and env.state.before[old].read_only
         if not await session.is_read_only() or (was_standby and await env.cluster.is_master(old)):
             return {}, {}

@@ -56,7 +56,7 @@ async def list_clients(session: FencedSession, *, to_kill: bool = False) -> list
             id=int(row["Id"]),
             user=str(row["User"]),
             host=str(row["Host"]),
-            is_idle=row["Command"] == "Sleep",
+            is_idle=row["Command"] == "Sleep" or (row["Command"] == "Killed" and not row["State"]),
             is_writing=bool(row["Info"]) and not is_read(str(row["Info"])),
             commit_wait=WAITING_STATES.get(str(row["State"]).lower()),
             waits_for_read_lock=row["State"] in READ_LOCK_STATES

@@ -257,7 +257,7 @@ async def _lock_out_privileged(step: Step, env: Environment, old: FencedSession,
 async def _kill_privileged(step: Step, old: FencedSession, lock: CommitLock) -> Sequence[Client]:
     """Kill the connections of the accounts that bypass read_only, or all if any account may."""
     users, own = lock.exempt.users, lock.session.thread_id
-    listed = await list_clients(old)
+    listed = await list_clients(old, to_kill=True)
     clients = [client for client in listed if client.id != own and (users is None or client.user in users)]
     await kill_sessions(old, clients, step=str(step.number))
     return clients

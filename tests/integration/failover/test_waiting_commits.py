@@ -11,7 +11,7 @@ import pymysql
 import pytest
 
 from services.changes.steps.blocking_sessions import blocking_sessions
-from services.changes.steps.client_sessions import kill_waiting_writers
+from services.changes.steps.client_sessions import kill_waiting_writers, list_clients
 from services.changes.steps.fencing import fence
 from services.model.records.recoveries import JournalPhase
 from services.mysql.commit_look import CommitSampler
@@ -227,6 +227,18 @@ async def test_commits_that_outlast_a_clients_timeout_are_not_confirmed(make_mar
         await kill(session, step="1")
         await asyncio.to_thread(wait_until, lambda: all(outcomes))
     assert outcomes == [["failed"]] * 6
+
+
+@pytest.mark.long
+async def test_a_connection_still_counts_as_idle_after_a_clients_timeout(make_mariadb_topology):
+    """If it were killed before the statements that wait for its locks, they could commit."""
+    topology = make_mariadb_topology(replicas=1)
+    with connect(topology.master, topology.accounts.application) as holder:
+        topology.master.execute(f"KILL QUERY {holder.thread_id()}")
+        session = await FencedSession.open(topology.master.key, login_of(topology), FakeLease(), timeout=10)
+        clients = await list_clients(session, to_kill=True)
+        await session.close()
+        assert [client.is_idle for client in clients if client.id == holder.thread_id()] == [True]
 
 
 @pytest.mark.long

@@ -98,6 +98,7 @@ def test_connections_are_closed_after_the_hooks_and_again_unless_it_is_the_maste
         cluster.until((tmp_path / "hook").exists)
         time.sleep(1)
         during_hook = port_of(idle)
+        first.execute(f"KILL QUERY {idle.thread_id()}")  # MariaDB then shows the connection as killed
         (tmp_path / "go").touch()
         assert (during_hook, "warning" in takeover.result(), port_of(idle)) == (first.port, False, None)
     with connect(cluster, first.port) as returned:

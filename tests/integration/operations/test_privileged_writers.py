@@ -311,6 +311,19 @@ async def test_a_takeover_disconnects_the_callers_of_a_privileged_routine(versio
         stage.clear()
 
 
+async def test_a_takeover_disconnects_a_privileged_client_whose_query_was_cancelled(
+    make_mariadb_topology, tmp_path
+):
+    topology = make_privileged(make_mariadb_topology(replicas=1, semi_sync="lossless"))
+    old, new = topology.servers
+    async with operation_runner(topology, tmp_path) as run:
+        with connect(old, topology.accounts.application) as link:
+            old.execute(f"KILL QUERY {link.thread_id()}")  # a driver's timeout, just after the reply
+            assert not (await run(TAKEOVER, old, new.key)).error
+            with pytest.raises(pymysql.OperationalError, match=r"2006|2013"):
+                link.query("SELECT 1")
+
+
 @long
 async def test_a_role_that_had_super_before_an_upgrade_counts(mariadbd, tmp_path):
     stage = Stage(find_mariadbd("10.5"))
