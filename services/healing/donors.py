@@ -8,7 +8,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from services.changes.cluster_view import FreshViews, patient_view
+from services.changes.errors import ChangeRefusedError
 from services.healing.durability_keeper import DurabilityKeeper
+from services.model.commit_wait import is_waiting_for_ack
 from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError
 from services.mysql.session import LeaderLease
@@ -55,10 +57,18 @@ class Donors:
         await self._keeper.make_available(master, lease)
 
     async def unblock_if_hanging(self, key: InstanceKey, lease: LeaderLease) -> None:
-        """Poll a master, and unblock it if the poll hangs. Until that is reported, it looks healthy."""
+        """Poll a master, and unblock it if the poll hangs. Until that is reported, it looks healthy.
+
+        Raises ChangeRefusedError if a pause forbids that.
+        """
         began = time.monotonic()
-        while (master := (await patient_view(self._views, key)).instance(key)) is not None:
+        while (master := (view := await patient_view(self._views, key)).instance(key)) is not None:
             if master.may_be_waiting_for_ack:
+                if is_waiting_for_ack(master.commit_wait) and self._keeper.is_paused(view):
+                    raise ChangeRefusedError(
+                        f"{key} cannot be read while its commits wait, and DurabilityPolicy may not end that "
+                        "wait while recoveries are disabled: enable them, and repeat this command"
+                    )
                 await self.unblock(key, lease)
                 return
             may_hang = master.is_mariadb and master.semi_sync_master_enabled and master.is_last_check_valid

@@ -76,6 +76,11 @@ class DurabilityKeeper:
         if view.cluster.master_key == master:
             await self._converge(view, lease, is_needed=True)
 
+    def is_paused(self, view: ClusterView) -> bool:
+        """Return whether the cluster has a policy, but its recoveries are disabled."""
+        is_managed = durability_policy(self._runner.settings_of(view)).is_managed
+        return is_managed and not self._coordinator.may_heal(view.cluster.id)
+
     def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> Plan | None:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)
         if (

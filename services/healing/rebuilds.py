@@ -142,8 +142,9 @@ class Rebuilds:
         planner = await self._planner(request, is_automatic=is_automatic)
         planner.deletion = replace(planner.deletion, has_begun=bool(approved), approved=approved)
         await planner.poll()
-        if request.force and not dry_run:
-            await self.donors.unblock_if_hanging(planner.view.cluster.master_key, lease)
+        master = planner.view.cluster.master_key
+        if request.force and not dry_run and key != master:
+            await self.donors.unblock_if_hanging(master, lease)
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         unchecked = await self._check_prerequisites(planner, lease)

@@ -73,6 +73,19 @@ def test_a_detached_replica_can_return_before_the_node_has_noticed_the_waiting_c
         run_command(cluster, *command.split(), "-i", cluster.servers[1].key)
 
 
+def test_a_refused_command_says_why_and_leaves_the_waiting_commits_alone(mariadbd):
+    with pair_without_its_replica(mariadbd) as cluster:
+        master, replica = cluster.servers
+        cluster.until(lambda: "MasterWithStuckCommits" in cluster.findings(master))
+        assert cluster.client("rebuild", "--confirm", "-i", master.key).returncode == 1
+        assert is_writable(master)
+        run_command(cluster, "disable-recoveries", "-i", master.key, "-r", "work")
+        assert "while recoveries are disabled" in cluster.client("rejoin", "-i", replica.key).stderr
+        assert is_writable(master)
+        run_command(cluster, "enable-recoveries", "-i", master.key)
+        run_command(cluster, "rejoin", "-i", replica.key)
+
+
 def test_a_standby_stays_read_only_through_a_failover_until_it_is_made_writable(server_binary):
     with self_healing_cluster(server_binary) as cluster:
         master, *replicas = cluster.servers
