@@ -7,7 +7,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
-from services.changes.cluster_view import FreshViews, patient_view
+from services.changes.cluster_view import ClusterView, FreshViews, patient_view
 from services.changes.errors import ChangeRefusedError
 from services.healing.durability_keeper import DurabilityKeeper
 from services.model.commit_wait import is_waiting_for_ack
@@ -56,13 +56,14 @@ class Donors:
         """Unblock a master whose commits wait for a replica that needs the master in order to rejoin."""
         await self._keeper.make_available(master, lease)
 
-    async def unblock_if_hanging(self, key: InstanceKey, lease: LeaderLease) -> None:
-        """Poll a master, and unblock it if the poll hangs. Until that is reported, it looks healthy.
+    async def unblock_if_hanging(
+        self, key: InstanceKey, view: ClusterView, began: float, lease: LeaderLease
+    ) -> None:
+        """Unblock a master if its poll hangs. Until that is reported, it looks healthy.
 
-        Raises ChangeRefusedError if a pause forbids that.
+        ``view`` was requested at the monotonic time ``began``. Raises ChangeRefusedError during a pause.
         """
-        began = time.monotonic()
-        while (master := (view := await patient_view(self._views, key)).instance(key)) is not None:
+        while (master := view.instance(key)) is not None:
             if master.may_be_waiting_for_ack:
                 if is_waiting_for_ack(master.commit_wait) and self._keeper.is_paused(view):
                     raise ChangeRefusedError(
@@ -75,3 +76,4 @@ class Donors:
             if not may_hang or master.checked_at >= began or time.monotonic() > began + _HANGING_SECONDS:
                 return
             await asyncio.sleep(_REPOLL_SECONDS)
+            view = await patient_view(self._views, key)

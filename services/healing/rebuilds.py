@@ -141,10 +141,11 @@ class Rebuilds:
             raise ChangeRefusedError(f"{key} is already being rebuilt: see `orchestray -c operations`")
         planner = await self._planner(request, is_automatic=is_automatic)
         planner.deletion = replace(planner.deletion, has_begun=bool(approved), approved=approved)
+        began = time.monotonic()
         await planner.poll()
         master = planner.view.cluster.master_key
         if request.force and not dry_run and key != master:
-            await self.donors.unblock_if_hanging(master, lease)
+            await self.donors.unblock_if_hanging(master, planner.view, began, lease)
         await planner.make_plan()
         await self.deletions.check_pauses(planner.deletion, planner.view)
         unchecked = await self._check_prerequisites(planner, lease)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
@@ -408,7 +409,9 @@ class ReturningServers:
             return await patient_view(self._observer, loss.master, (key, *others))
 
         if request.name == REJOIN and not dry_run:
-            await self._rebuilds.donors.unblock_if_hanging(loss.master, lease)
+            began = time.monotonic()
+            view = await patient_view(self._observer, loss.master)
+            await self._rebuilds.donors.unblock_if_hanging(loss.master, view, began, lease)
         resolved = replace(request, other=loss.master, argument=request.argument or loss.had)
         result = await self._operations.run(resolved, lease, view_of, dry_run=dry_run)
         if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:
