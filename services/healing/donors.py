@@ -68,7 +68,9 @@ class Donors:
                 if is_waiting_for_ack(master.commit_wait) and self._keeper.is_paused(view):
                     raise ChangeRefusedError(
                         f"{key} cannot be read while its commits wait, and DurabilityPolicy may not end that "
-                        "wait while recoveries are disabled: enable them, and repeat this command"
+                        f"wait while recoveries are disabled: run `orchestray -c enable-recoveries -i {key}` "
+                        "or, if they are disabled globally, `orchestray -c enable-global-recoveries`; then "
+                        "repeat this command"
                     )
                 await self.unblock(key, lease)
                 return

@@ -39,6 +39,7 @@ class Client:
     user: str
     host: str
     is_idle: bool
+    """After KILL QUERY, MariaDB shows an idle connection as killed until its next statement."""
     is_writing: bool
     commit_wait: WaitCause | None
     waits_for_read_lock: bool

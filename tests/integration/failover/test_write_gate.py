@@ -1,5 +1,6 @@
 """The write gate, while a DBA restores, resets, promotes and restarts servers under a real node."""
 
+import re
 import time
 from contextlib import contextmanager
 from functools import partial
@@ -73,16 +74,19 @@ def test_a_detached_replica_can_return_before_the_node_has_noticed_the_waiting_c
         run_command(cluster, *command.split(), "-i", cluster.servers[1].key)
 
 
-def test_a_refused_command_says_why_and_leaves_the_waiting_commits_alone(mariadbd):
+@pytest.mark.parametrize("switch", ["recoveries", "global-recoveries"])
+def test_a_refused_command_says_why_and_leaves_the_waiting_commits_alone(mariadbd, switch):
     with pair_without_its_replica(mariadbd) as cluster:
         master, replica = cluster.servers
         cluster.until(lambda: "MasterWithStuckCommits" in cluster.findings(master))
         assert cluster.client("rebuild", "--confirm", "-i", master.key).returncode == 1
         assert is_writable(master)
-        run_command(cluster, "disable-recoveries", "-i", master.key, "-r", "work")
-        assert "while recoveries are disabled" in cluster.client("rejoin", "-i", replica.key).stderr
+        scope = ("-i", master.key, "-r", "work") if switch == "recoveries" else ()
+        run_command(cluster, f"disable-{switch}", *scope)
+        refusal = cluster.client("rejoin", "-i", replica.key).stderr
+        assert "while recoveries are disabled" in refusal
         assert is_writable(master)
-        run_command(cluster, "enable-recoveries", "-i", master.key)
+        run_command(cluster, *re.search(f"`orchestray -c (enable-{switch}[^`]*)`", refusal)[1].split())
         run_command(cluster, "rejoin", "-i", replica.key)
 
 
