@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+import time
+from types import SimpleNamespace
+
 import httpx
+import pytest
 
 from services.model.keys import InstanceKey
+from services.monitoring.measuring import samples
 from tests.support.outside.orchestrator_shapes import shape_mismatches
 from tests.unit.api.app_client import error_of, get_json
 from tests.unit.api.memory_node import M, MemoryNode
 
 
 async def test_internal_metrics_are_served_raw_and_aggregated(
-    node: MemoryNode, http: httpx.AsyncClient
+    node: MemoryNode, http: httpx.AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    now = time.time()
+    monkeypatch.setattr(samples, "time", SimpleNamespace(time=lambda: now))  # the checks must overlap
     measured = node.measured
     for seconds in (0.1, 0.2, 0.3):
         measured.check(M, seconds, "", age_seconds=10)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import httpx
 import pytest
 
-from services.host.times import utc_now
+from services.host.times import add_seconds, seconds_until, utc_now
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.operations.progress import request_entry
@@ -91,7 +91,7 @@ async def test_an_impossible_operation_is_refused_with_the_reason(http: httpx.As
 
 
 async def begin_takeover(node: MemoryNode) -> Recovery:
-    """Store a takeover that has just begun, and return its record."""
+    """Store a takeover that began a minute ago, and return its record."""
     plan = (await node.operate(OperationRequest(name=TAKEOVER, key=M, other=R2), dry_run=True)).plan
     recovery = await node.store.operations.begin(
         Recovery(
@@ -99,7 +99,7 @@ async def begin_takeover(node: MemoryNode) -> Recovery:
             analysis_entry=AnalysisEntry(
                 analyzed_instance_key=M, analysis="DeadMaster", cluster_name="orders", cluster_id="c-orders"
             ),
-            recovery_start_timestamp=utc_now(),
+            recovery_start_timestamp=add_seconds(utc_now(), -60),
             term=0,
             type=TAKEOVER,
             recovery_type="MasterRecoveryGTID",
@@ -117,7 +117,10 @@ async def test_a_running_operation_is_listed_with_its_steps(
     (shown,) = (await http.get("/api/operations")).json()
     assert (shown["State"], shown["RequestedBy"], shown["Name"]) == ("running", "somebody", TAKEOVER)
     assert {step["State"] for step in shown["Steps"]} == {"waiting"}
-    assert (await http.get(f"/api/operations/{recovery.uid}")).json() == shown
+    by_uid = (await http.get(f"/api/operations/{recovery.uid}")).json()
+    age = -seconds_until(recovery.recovery_start_timestamp)
+    assert 60 <= shown.pop("AgeSeconds") <= by_uid.pop("AgeSeconds") <= age
+    assert by_uid == shown
     refused = (await http.get("/api/operations/2:b")).json()
     assert refused["Message"] == "No operation has the uid 2:b"
 
