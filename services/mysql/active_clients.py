@@ -7,7 +7,7 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row
 from services.planning.setup.proxy_account import CHECK_USER
 
-__all__ = ["count_active_clients", "has_waiting_client", "list_connections"]
+__all__ = ["count_active_clients", "has_waiting_client", "is_idle", "list_connections"]
 
 _QUERY_SECONDS = 2.0
 _IDLE_SECONDS = 3
@@ -15,11 +15,16 @@ _IDLE_SECONDS = 3
 _NOT_CLIENTS = ("system user", "event_scheduler", "unauthenticated user")
 
 
+def is_idle(row: Row) -> bool:
+    """After KILL QUERY, MariaDB shows an idle connection as killed until its next statement."""
+    return row["Command"] == "Sleep" or (row["Command"] == "Killed" and not row["State"])
+
+
 async def count_active_clients(key: InstanceKey, login: Login) -> int:
     """Count the connections of other accounts that run a statement, or have just run one."""
     own_user = login.account_for(key).user
     return sum(
-        row["User"] != own_user and (row["Command"] != "Sleep" or int(row["Time"] or 0) < _IDLE_SECONDS)
+        row["User"] != own_user and (not is_idle(row) or int(row["Time"] or 0) < _IDLE_SECONDS)
         for row in await _read_clients(key, login)
     )
 
@@ -27,7 +32,7 @@ async def count_active_clients(key: InstanceKey, login: Login) -> int:
 async def list_connections(key: InstanceKey, login: Login) -> dict[int, str]:
     """Return the user of each connection of another account by its id, including idle ones."""
     ignored = login.account_for(key).user, CHECK_USER
-    rows = (row for row in await _read_clients(key, login) if row["Command"] != "Killed")
+    rows = (row for row in await _read_clients(key, login) if row["Command"] != "Killed" or is_idle(row))
     return {int(row["Id"]): str(row["User"]) for row in rows if row["User"] not in ignored}
 
 

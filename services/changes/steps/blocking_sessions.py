@@ -10,6 +10,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
 from services.model.commit_wait import WAITING_STATES
+from services.mysql.active_clients import is_idle
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
 from services.mysql.open_transactions import read_open_transactions
@@ -101,6 +102,8 @@ async def blocking_sessions(
     if any(row["Info"] and int(row["Time"] or 0) >= _STATEMENT_SECONDS for row in rows):
         rows = await session.read("SHOW FULL PROCESSLIST")  # a comment may fill the first 100 characters
     open_for = {one.session: one.seconds for one in transactions if one.has_changes}
+    if session.dialect.mariadb:
+        rows = [{**row, "Command": "Sleep"} if is_idle(row) else row for row in rows]
     clients = (row for row in rows if row["User"] not in ("system user", "event_scheduler", ours["user"]))
     return [
         BlockingSession(

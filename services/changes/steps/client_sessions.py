@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from services.model.commit_wait import WAITING_STATES, WaitCause
+from services.mysql.active_clients import is_idle
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication, is_foreign_write, is_read
@@ -39,7 +40,6 @@ class Client:
     user: str
     host: str
     is_idle: bool
-    """After KILL QUERY, MariaDB shows an idle connection as killed until its next statement."""
     is_writing: bool
     commit_wait: WaitCause | None
     waits_for_read_lock: bool
@@ -57,7 +57,7 @@ async def list_clients(session: FencedSession, *, to_kill: bool = False) -> list
             id=int(row["Id"]),
             user=str(row["User"]),
             host=str(row["Host"]),
-            is_idle=row["Command"] == "Sleep" or (row["Command"] == "Killed" and not row["State"]),
+            is_idle=is_idle(row),
             is_writing=bool(row["Info"]) and not is_read(str(row["Info"])),
             commit_wait=WAITING_STATES.get(str(row["State"]).lower()),
             waits_for_read_lock=row["State"] in READ_LOCK_STATES
