@@ -69,7 +69,9 @@ _IF_DOWN = Prose(
     Command("force-master-failover"),
 )
 _CHECK_ACCESS = "Check the network, the login and the server's load."
-_UNUSABLE = Prose("Free disk space, release the lock, or kill connections. Or ", Command("recover"))
+_UNUSABLE = Prose(
+    "Free disk space, release the lock, or kill connections that are not committing. Or ", Command("recover")
+)
 _ACKNOWLEDGE = Prose("Start a replica. Or commit unprotected: ", Command("disable-semi-sync-master"))
 _FIX_REPLICAS = "Follow the finding of each replica."
 _MOVE_REPLICAS = "Start it, or move its replicas with `recover` if that does not happen automatically."

@@ -63,6 +63,13 @@ def _refuses_connections(f: Facts) -> bool:
     return f.is_master and refused
 
 
+def _connections_advice(f: Facts) -> Advice:
+    fix = "raise max_connections, or kill connections"
+    if f.instance.is_mariadb and f.instance.semi_sync_master_enabled:
+        fix += ", but none that is committing, because that would confirm commits that no replica has"
+    return Advice("", fix)
+
+
 def _cut_off_advice(f: Facts) -> Advice:
     waiting = f.replicas[0].key
     return Advice(
@@ -172,7 +179,7 @@ _RULES = (
             is_detected=True,
             recovery=RecoveryKind.LIVING_MASTER,
         ),
-        lambda f: Advice("", "raise max_connections, or kill connections"),
+        _connections_advice,
     ),
     _Rule(
         Problem(

@@ -167,6 +167,8 @@ def _thread_finding(server: Instance, channel: Instance | Channel, topology: Top
 
 def _idle_thread_finding(server: Instance, channel: Instance | Channel) -> Finding | None:
     key, start = server.key, Command("start-replica", server.key)
+    if channel.receiver_state is ThreadState.NO_THREAD and not server.is_replica:
+        return None  # a successor keeps the error of its former channel until it has been polled
     if channel.receiver_state is not ThreadState.RUNNING and (why := receiver_error(channel)):
         return _receiver_finding(server, channel, why)
     threads = {"IO": channel.receiver_state, "SQL": channel.applier_state}

@@ -56,6 +56,20 @@ class Donors:
         """Unblock a master whose commits wait for a replica that needs the master in order to rejoin."""
         await self._keeper.make_available(master, lease)
 
+    def refuse_if_paused(self, key: InstanceKey, view: ClusterView) -> None:
+        """Raise ChangeRefusedError if the server is a master that a pause keeps from being unblocked."""
+        master = view.instance(key)
+        if master is None or key != view.cluster.master_key:
+            return
+        # A poll that has timed out reports no wait.
+        has_replica = any(peer.master_key == key and peer.semi_sync_replica_status for peer in view.instances)
+        waits = is_waiting_for_ack(master.commit_wait) or (master.may_be_waiting_for_ack and not has_replica)
+        if waits and (pause := self._keeper.describe_pause(master, view)):
+            raise ChangeRefusedError(
+                f"{key} cannot serve a new replica while its commits wait, and DurabilityPolicy may not end "
+                f"that wait while {pause}; then repeat this command"
+            )
+
     async def unblock_if_hanging(
         self, key: InstanceKey, view: ClusterView, began: float, lease: LeaderLease
     ) -> None:
@@ -65,13 +79,7 @@ class Donors:
         """
         while (master := view.instance(key)) is not None:
             if master.may_be_waiting_for_ack:
-                if is_waiting_for_ack(master.commit_wait) and self._keeper.is_paused(view):
-                    raise ChangeRefusedError(
-                        f"{key} cannot be read while its commits wait, and DurabilityPolicy may not end that "
-                        f"wait while recoveries are disabled: run `orchestray -c enable-recoveries -i {key}` "
-                        "or, if they are disabled globally, `orchestray -c enable-global-recoveries`; then "
-                        "repeat this command"
-                    )
+                self.refuse_if_paused(key, view)
                 await self.unblock(key, lease)
                 return
             may_hang = master.is_mariadb and master.semi_sync_master_enabled and master.is_last_check_valid

@@ -13,6 +13,7 @@ from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
 from services.model.advice import Advice
 from services.model.durability_policy import is_excluded_from_automation, is_pending_writable, is_unprotected
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.active_clients import has_waiting_client
 from services.mysql.errors import MySQLError
@@ -76,10 +77,20 @@ class DurabilityKeeper:
         if view.cluster.master_key == master:
             await self._converge(view, lease, is_needed=True)
 
-    def is_paused(self, view: ClusterView) -> bool:
-        """Return whether the cluster has a policy, but its recoveries are disabled."""
-        is_managed = durability_policy(self._runner.settings_of(view)).is_managed
-        return is_managed and not self._coordinator.may_heal(view.cluster.id)
+    def describe_pause(self, master: Instance, view: ClusterView) -> str:
+        """Return what has paused the cluster's policy, and how to end that, or "" if nothing has."""
+        if not durability_policy(self._runner.settings_of(view)).is_managed:
+            return ""
+        if not self._coordinator.may_heal(view.cluster.id):
+            return (
+                f"recoveries are disabled: run `orchestray -c enable-recoveries -i {master.key}` or, if they "
+                "are disabled globally, `orchestray -c enable-global-recoveries`"
+            )
+        if master.maintenance:
+            return f"it is in maintenance: run `orchestray -c end-maintenance -i {master.key}`"
+        if is_excluded_from_automation(master):
+            return f"it is downtimed: run `orchestray -c end-downtime -i {master.key}`"
+        return ""
 
     def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> Plan | None:
         cluster, master = view.cluster, view.instance(view.cluster.master_key)

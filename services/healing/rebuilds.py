@@ -147,6 +147,8 @@ class Rebuilds:
         if request.force and not dry_run and key != master:
             await self.donors.unblock_if_hanging(master, planner.view, began, lease)
         await planner.make_plan()
+        if request.name == REBUILD and not approved:
+            self.donors.refuse_if_paused(planner.plan.successor, planner.view)
         await self.deletions.check_pauses(planner.deletion, planner.view)
         unchecked = await self._check_prerequisites(planner, lease)
         if (request.force or request.plan) and not dry_run:
