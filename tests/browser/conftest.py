@@ -48,7 +48,7 @@ def live_cluster(mysqld: Mysqld) -> Iterator[WatchedCluster]:
 
 def name_cluster(watched_cluster: WatchedCluster) -> None:
     watched_cluster.node.wait_settled(watched_cluster.topology.master, watched_cluster.topology.replicas)
-    watched_cluster.node.api(f"set-cluster-alias/{watched_cluster.topology.master.key}?alias={ALIAS}")
+    watched_cluster.node.name_cluster(watched_cluster.topology.master.key, ALIAS)
 
 
 @pytest.fixture

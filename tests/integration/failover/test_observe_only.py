@@ -71,7 +71,7 @@ def test_an_observer_changes_nothing_and_follows_a_manual_failover(any_stage, ma
         }
         node = make_node(settings_of(account, master, ObserveOnly=True, **ALL_RECOVERIES, **outside)).start()
         node.wait_instances(topology.servers)
-        node.api(f"set-cluster-alias/{master.key}?alias=orders")
+        node.name_cluster(master.key, "orders")
         assert "ObserveOnly" in str(node.api("health")["Warnings"])
         for path in (
             f"set-read-only/{master.host}/{master.port}",

@@ -213,6 +213,7 @@ def test_cloning_an_encrypted_donor_requires_a_keyring_on_the_target(tmp_path):
         donor.restart()
         donor.execute("SET GLOBAL read_only = 0", "CREATE TABLE app.secret (id INT) ENCRYPTION = 'Y'")
         cluster.start_node(DurabilityPolicy="unmanaged")
+        cluster.await_record()
         assert "no writable keyring" in cluster.client("rebuild", "-i", target.key, "--confirm").stderr
         assert not cluster.operations("rebuild")
 
@@ -313,6 +314,7 @@ def test_a_replica_rebuilt_from_the_master_has_all_databases_and_no_enabled_even
         )
         cluster.synchronise()
         cluster.start_node(DurabilityPolicy="unmanaged").supervise(target)
+        cluster.await_record()
         assert cluster.client("rebuild", "-i", target.key, "--confirm").stderr == ""
         cluster.node.wait_for_log(f"rebuild of {target.key} done", 120)
         assert target.query("SHOW DATABASES") == master.query("SHOW DATABASES")

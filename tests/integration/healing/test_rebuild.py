@@ -265,6 +265,7 @@ def test_a_lost_replica_that_a_dba_has_stopped_is_left_alone(server_binary):
         cluster.node.wait_for_log("no longer blocks failover", 20)
         master.kill()
         new = cluster.master(others)
+        cluster.node.wait_for_log("promoted .* in place of")  # or the failover would still move it
         lost.options[f"skip-{cluster.replica}-start"] = "ON"
         lost.start()
         cluster.node.wait_for_log(f"-c rejoin -i {lost.key}` makes it", 20)
@@ -300,6 +301,7 @@ def test_an_unmanaged_master_blocked_by_semi_sync_is_a_donor_only_once_it_is_dis
             "SET GLOBAL rpl_semi_sync_source_timeout = 4294967295, GLOBAL rpl_semi_sync_source_enabled = 1"
         )
         cluster.start_node(DurabilityPolicy="unmanaged", RejoinPolicy="none")
+        cluster.await_record()
         refused = cluster.client("rebuild", "-i", replica.key, "--dry-run")
         assert f"`orchestray -c disable-semi-sync-master -i {master.key}`" in refused.stderr
         assert cluster.client("disable-semi-sync-master", "-i", master.key).returncode == 0

@@ -75,6 +75,7 @@ def test_a_master_with_an_empty_gtid_set_can_be_a_donor(server_binary):
         master, replica = cluster.servers
         cluster.synchronise()
         cluster.start_node(DurabilityPolicy="unmanaged").supervise(replica)
+        cluster.await_record()
         replica.execute(replica.flavour.to_dialect("STOP REPLICA"))
         master.execute("RESET MASTER" if cluster.is_mariadb else "RESET BINARY LOGS AND GTIDS")
         assert cluster.client("rebuild", "-i", replica.key, "--confirm").stderr == ""
@@ -88,6 +89,7 @@ def test_a_server_whose_rebuild_failed_is_trusted_once_it_is_the_master(server_b
         old, new = cluster.servers
         cluster.synchronise()
         cluster.start_node(DurabilityPolicy="unmanaged", RebuildProcesses=["false"])
+        cluster.await_record()
         assert cluster.client("rebuild", "-i", new.key, "--confirm").stderr == ""
         cluster.node.wait_for_log("may have incomplete data and stays downtimed", 60)
         assert "incomplete-copy" in cluster.client("tags", "-i", new.key).stdout

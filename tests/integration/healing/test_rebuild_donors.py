@@ -46,6 +46,7 @@ def test_the_example_hook_copies_a_donor_whose_server_id_has_changed(mariadbd):
         rows = commit(master)
         master.execute("SET GLOBAL server_id = 4242")
         cluster.start_node(**UNMANAGED).supervise(replica)
+        cluster.await_record()
         run_command(cluster, "rebuild", "-i", replica.key, "--confirm")
         cluster.node.wait_for_log(f"rebuild of {replica.key} done", 90)
         rows |= commit(master)

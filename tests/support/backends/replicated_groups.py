@@ -76,7 +76,7 @@ class WatchedGroup:
         node.start()
         node.wait_instances(topology.servers)
         self.until(lambda: len(node.api("clusters")) == 1)
-        node.api(f"set-cluster-alias/{node.api('clusters')[0]}?alias=shop")
+        node.name_cluster(node.api("clusters")[0], "shop")
         self.until(self.master_port)
 
     def until(self, condition):

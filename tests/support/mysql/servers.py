@@ -19,6 +19,7 @@ from services.sandbox.server import MySQLServer, Options
 from services.sandbox.template import copy_template
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import remove_folders_of_killed_runs, server_directory
+from tests.support.waiting import wait_until
 
 __all__ = ["Stage", "StandaloneServer", "connect", "mariadb_or_skip"]
 
@@ -87,6 +88,8 @@ class StandaloneServer(MySQLServer):
     def set_up(self) -> StandaloneServer:
         """Start the server for the first time, and create the ``tester`` account."""
         self.start()
+        if "wsrep-new-cluster" in self.options:  # Galera accepts logins before it accepts statements
+            wait_until(lambda: self.query("SHOW STATUS LIKE 'wsrep_ready'")[0]["Value"] == "ON", 20)
         self.execute(
             "SET SESSION sql_log_bin = 0",
             f"CREATE USER '{self.user}'@'%' IDENTIFIED BY '{self.password}'",

@@ -314,6 +314,11 @@ class Node:
             headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
         return http_get(f"{self.url}/api/{path}", timeout_seconds, headers, self.tls)
 
+    def name_cluster(self, cluster: object, alias: str) -> None:
+        """Set a cluster's alias. That is refused until a newly discovered cluster has its ID."""
+        path = f"set-cluster-alias/{cluster}?alias={alias}"
+        wait_until(lambda: self.get(path)[0] == 200, 20, lambda: self.log_text)
+
     def api(self, path: str, timeout_seconds: float = REPLY_SECONDS) -> Any:
         """Return the parsed body of ``/api/<path>``, or an envelope's ``Details``. Fail on an ERROR."""
         status, reply = self.get(path, timeout_seconds)
