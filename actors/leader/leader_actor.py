@@ -201,9 +201,9 @@ class LeaderActor:
         running.coordinator.acknowledged()
         return number
 
-    async def stand_by(self, keys: tuple[InstanceKey, ...]) -> None:
-        """Keep idle connections open to the given replicas, ready for a failover."""
-        self._periodic.spawn(self._require_started().coordinator.stand_by(keys))
+    async def stand_by(self, keys: tuple[InstanceKey, ...], failing: tuple[InstanceKey, ...]) -> None:
+        """Keep idle connections open to the given servers, and any that are open to the failing ones."""
+        self._periodic.spawn(self._require_started().coordinator.stand_by(keys, failing))
 
     # key-value stores and proxies
 

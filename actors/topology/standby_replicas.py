@@ -1,11 +1,16 @@
-"""Sends the Leader the replicas that a failover would need, so that it can keep connections to them."""
+"""Sends the Leader the servers to keep connections to: replicas for a failover, and managed masters."""
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterator
 
 from actors.clients import LeaderClient
 from services.config import Settings, cluster_matches
+from services.config.settings import values_in_use
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.model.records.durability_record import NO_RECORD
 from services.model.request_errors import NodeError
 from services.model.topology.tree import Topology
 
@@ -28,9 +33,23 @@ class StandbyReplicas:
             # A connection keeps the privileges it had at login, and would miss a later GRANT.
             if replica.is_last_check_valid and not replica.lacking_privileges
         )
-        distant_first = sorted(replicas, key=lambda replica: not replica.is_distant)
-        keys = tuple(replica.key for replica in distant_first[:_CONNECTIONS_MAX])
-        if keys or self._has_sent_any:
+        keys = [replica.key for replica in sorted(replicas, key=lambda replica: not replica.is_distant)]
+        masters: list[InstanceKey] = []
+        failing: tuple[InstanceKey, ...] = ()
+        if values_in_use(settings, "DurabilityPolicy") != {"unmanaged"}:
+            masters = [master.key for master in _managed_masters(topology)]
+            failing = tuple(
+                key for key, server in topology.instances.items() if not server.is_last_check_valid
+            )
+        wanted = (*masters[:_CONNECTIONS_MAX], *keys[:_CONNECTIONS_MAX])
+        if wanted or failing or self._has_sent_any:
             with contextlib.suppress(NodeError):
-                await self._leader.stand_by(keys)
-                self._has_sent_any = bool(keys)
+                await self._leader.stand_by(wanted, failing)
+                self._has_sent_any = bool(wanted or failing)
+
+
+def _managed_masters(topology: Topology) -> Iterator[Instance]:
+    for cluster in topology.clusters:
+        master = topology.instances.get(cluster.master_key)
+        if master is not None and master.is_last_check_valid and master.durability != NO_RECORD:
+            yield master

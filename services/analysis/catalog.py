@@ -236,6 +236,11 @@ _ROWS = (
         Command("retire"),
     ),
     (
+        _Code.BLOCKED_HOSTS, _SERVER,
+        "A server refuses a host's clients after `max_connect_errors` failed handshakes.",
+        "Clear its host cache with the statement that `show` prints, and raise `max_connect_errors`.",
+    ),
+    (
         _Code.REPLICA_LAGGING, _SERVER,
         "A replica lags by more than `ReasonableReplicationLagSeconds`, beyond any configured delay.",
         "Look for a long transaction, a lock or a slow disk on it.",

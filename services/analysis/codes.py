@@ -103,6 +103,7 @@ class AnalysisCode(str, Enum):
     FAILOVER_BLOCKS_WRITES = "FailoverWouldBlockWritesStructureWarning"
     UNROUTED_MASTER = "MasterNotRoutedStructureWarning"
     UNROUTED_SUCCESSOR = "SuccessorNotRoutedStructureWarning"
+    BLOCKED_HOSTS = "BlockedHostsStructureWarning"
     RETIRED_REPLICA = "RetiredReplicaStructureWarning"
     REPLICATION_LOGIN = "ReplicationLoginStructureWarning"
     LOGIN_NOT_STORED = "LoginNotStoredStructureWarning"

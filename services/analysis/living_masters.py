@@ -13,7 +13,7 @@ from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.facts import Facts
 from services.analysis.problems import Problem
 from services.model.advice import Advice, Command, Prose
-from services.model.channel import NETWORK_ERRNOS
+from services.model.channel import NETWORK_ERRNOS, TOO_MANY_CONNECTIONS
 from services.model.commit_wait import WaitCause
 from services.model.instance import ThreadState
 from services.model.plurals import pluralize
@@ -21,7 +21,6 @@ from services.model.plurals import pluralize
 __all__ = ["LIVING_MASTER_PROBLEMS", "refine_problem"]
 
 _Code = AnalysisCode
-_TOO_MANY_CONNECTIONS = 1040  # 1203 and 1226 are per-account limits; other accounts can still connect
 _UNSPECIFIC = frozenset({_Code.NO_PROBLEM, _Code.UNREACHABLE_MASTER})
 _NOT_REPLICATING = frozenset(
     {_Code.ALL_MASTER_REPLICAS_NOT_REPLICATING, _Code.MASTER_SINGLE_REPLICA_NOT_REPLICATING}
@@ -48,7 +47,7 @@ def _is_responding(f: Facts) -> bool:
 def _refuses_connections(f: Facts) -> bool:
     """Return whether the master refuses orchestray, a replica or any other client."""
     if not f.is_valid:
-        refused = f.answers_with_error and f.instance.last_check_errno == _TOO_MANY_CONNECTIONS
+        refused = f.answers_with_error and f.instance.last_check_errno == TOO_MANY_CONNECTIONS
     else:
         refused = (
             f.instance.is_refusing_connections
@@ -56,7 +55,7 @@ def _refuses_connections(f: Facts) -> bool:
             or any(
                 replica.is_last_check_valid
                 and replica.receiver_state is not ThreadState.RUNNING
-                and replica.last_io_errno == _TOO_MANY_CONNECTIONS
+                and replica.last_io_errno == TOO_MANY_CONNECTIONS
                 for replica in f.replicas
             )
         )
@@ -67,7 +66,17 @@ def _connections_advice(f: Facts) -> Advice:
     fix = "raise max_connections, or kill connections"
     if f.instance.is_mariadb and f.instance.semi_sync_master_enabled:
         fix += ", but none that is committing, because that would confirm commits that no replica has"
-    return Advice("", fix)
+    if f.is_valid:
+        return Advice("", fix)
+    cause = "orchestray cannot log in, because even the connection reserved for administrators is in use"
+    if f.instance.admin_port:
+        return Advice(cause, f"at its admin port {f.instance.admin_port}, {fix}")
+    port = "extra_port" if f.instance.is_mariadb else "admin_address"
+    return Advice(
+        f"{cause}, and it has no admin port",
+        f"from a session that is still open, {fix}; without one, stop it with kill -9 and start it again; "
+        f"to prevent this, revoke SUPER and CONNECTION_ADMIN from applications, or set {port}",
+    )
 
 
 def _cut_off_advice(f: Facts) -> Advice:

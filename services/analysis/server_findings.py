@@ -25,8 +25,10 @@ from services.model.rejoin_state import errant_or_extra_gtids, rebuild_advice
 from services.model.tags import RETIRED, SKIPPED_TRANSACTION, UNVERIFIED_TABLES
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import Topology
+from services.planning.fitness import blocked_hosts_advice
 
 __all__ = [
+    "blocked_hosts_finding",
     "data_findings",
     "exposure_finding",
     "failed_check",
@@ -253,6 +255,13 @@ def unverified_tables_finding(server: Instance, *, can_copy: bool) -> Finding:
     if can_copy:
         fix = Prose(rebuild_advice(server), "; or ", fix)
     return Finding(_Code.UNVERIFIED_TABLES, key, reason, fix, label="tables may differ")
+
+
+def blocked_hosts_finding(server: Instance) -> Finding:
+    advice = blocked_hosts_advice(server)
+    return Finding(
+        _Code.BLOCKED_HOSTS, server.key, f"{server.key} {advice.cause}", advice.fix, label="blocks a host"
+    )
 
 
 def exposure_finding(server: Instance) -> Finding:

@@ -25,6 +25,7 @@ from services.analysis.report import ReplicationAnalysis
 from services.analysis.restart_findings import restart_findings
 from services.analysis.routing_findings import routing_findings
 from services.analysis.server_findings import (
+    blocked_hosts_finding,
     data_findings,
     exposure_finding,
     failed_check,
@@ -33,6 +34,7 @@ from services.analysis.server_findings import (
     unverified_tables_finding,
 )
 from services.analysis.tested_readiness import login_findings
+from services.analysis.waiting_commits import with_reconnect_remedy
 from services.model.advice import NO_ADVICE, Advice, joined, merged
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
@@ -117,6 +119,10 @@ def judge(
         found = [finding for finding in found if finding.severity is not Severity.CRITICAL]
     kept = _without_redundant(found, master, servers)
     if master is not None:
+        is_automatic = (
+            work.is_automatic and policy.durability(family.cluster.name, family.cluster.alias).is_managed
+        )
+        kept = list(with_reconnect_remedy(kept, master, servers, is_automatic=is_automatic))
         kept = list(with_memory_tables(kept, master, topology))
     if policy.rejoins(family.cluster.name, family.cluster.alias):
         kept = [with_policy_state(finding, family, topology, may_act=work.is_automatic) for finding in kept]
@@ -202,6 +208,8 @@ def _server_findings(
         if server.cluster_name == family.cluster.name:
             yield from replication_findings(seen, topology, policy)
             yield from data_findings(seen, master)
+        if server.blocked_hosts:
+            yield blocked_hosts_finding(server)
         if server.unverified_tables:
             cluster = family.cluster
             has_hook = policy.has_rebuild_hook(cluster.name, cluster.alias)

@@ -102,4 +102,6 @@ class ClusterLocks:
             return f"the cluster is {lock}"
         if cluster_id in self._states.recovering():
             return "a recovery of the cluster is running"
+        if self._states.of(cluster_id) is State.UNBLOCKING:
+            return "DurabilityPolicy is reconnecting the cluster's replicas: try again in a few seconds"
         return "a witness is testing the cluster's master: try again in a few seconds"

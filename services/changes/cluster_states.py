@@ -7,8 +7,8 @@ interruption:
 
 1. A cluster has at most one hold, and only that hold can advance its state.
 2. A recovery is registered in the store before it changes a server: only PREPARING leads to CHANGING.
-3. An activity can be preempted only where the table allows it (HELD_DOWN, RESTORING_WITNESS). Preemption ends
-   its hold, so ending the hold again has no effect.
+3. An activity can be preempted only where the table allows it (HELD_DOWN, RESTORING_WITNESS, UNBLOCKING).
+   Preemption ends its hold, so ending the hold again has no effect.
 4. Every state has a direct transition to WATCHED. A recovery that is interrupted in CHANGING stays open in
    the store's journal, which outlives this process, and is later continued in RESUMING.
 
@@ -20,7 +20,7 @@ A cluster is identified by its id, or by its master's address until it has an id
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import Enum
 
 from services.model.topology.tree import Cluster
@@ -34,6 +34,7 @@ class State(Enum):
     IDENTIFYING = "identifying"
     CHECKING_BY_WITNESS = "checking by witness"
     RESTORING_WITNESS = "restoring witness"
+    UNBLOCKING = "unblocking"
     OPERATING = "operating"
     REPAIRING = "repairing"
     CONFIRMING = "confirming"
@@ -52,6 +53,7 @@ _INITIAL_STATES = {
     State.IDENTIFYING: "the master was down at the first poll, so the store assigns the cluster an id",
     State.CHECKING_BY_WITNESS: "the master is unreachable, so a replica's IO thread is restarted to test it",
     State.RESTORING_WITNESS: "an interrupted test left a replica's IO thread modified, so it is restored",
+    State.UNBLOCKING: "commits wait, so replicas are reconnected; or the limits raised for that are restored",
     State.OPERATING: "an operator requested a topology change, which a failover can preempt",
     State.REPAIRING: "a failure needs a repair without a promotion, which a failover can preempt",
     **_RECOVERIES,
@@ -68,6 +70,11 @@ TRANSITIONS: Mapping[State, Mapping[State, str]] = {
     State.RESTORING_WITNESS: {
         State.WATCHED: "the IO thread was restored, or the replica is unreachable",
         # These activities need not wait: their session on the replica kills the restoring session.
+        State.CHECKING_BY_WITNESS: _INITIAL_STATES[State.CHECKING_BY_WITNESS],
+        **_RECOVERIES,
+    },
+    State.UNBLOCKING: {
+        State.WATCHED: "the attempt has finished",
         State.CHECKING_BY_WITNESS: _INITIAL_STATES[State.CHECKING_BY_WITNESS],
         **_RECOVERIES,
     },
@@ -99,6 +106,7 @@ class Hold:
         self._states = states
         self.cluster = cluster
         self.state = state
+        self.on_preempted: Callable[[], object] = lambda: None
 
     def move_to(self, state: State) -> None:
         assert self._states.hold_of(self.cluster) is self, f"{self.cluster}: {self.state.value} has ended"
@@ -133,6 +141,8 @@ class ClusterStates:
         """Start an activity. This ends the hold of any activity that it preempts."""
         assert state in TRANSITIONS[State.WATCHED], f"an activity cannot start in state {state.value}"
         _check_transition(cluster, self.of(cluster), state)
+        if (preempted := self._holds.get(cluster)) is not None:
+            preempted.on_preempted()
         hold = self._holds[cluster] = Hold(self, cluster, state)
         return hold
 

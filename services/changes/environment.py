@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -20,6 +21,7 @@ from services.changes.steps.replication_account import ChannelTemplate, Replicat
 from services.changes.wait_reports import WaitReporter
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.raised_limits import RaisedLimit
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.model.writer_change import WriterChange
@@ -113,6 +115,14 @@ class ClusterStore(Protocol):
         """Record the external sources to which a new master has no channel, which may be none."""
         ...
 
+    def restarting_receiver(self, replica: FencedSession) -> AbstractAsyncContextManager[int]:
+        """Have the IO thread started again if the block is interrupted. Yield its network timeout."""
+        ...
+
+    async def raised_limits(self, server: InstanceKey) -> dict[str, RaisedLimit]: ...
+
+    async def store_raised_limits(self, server: InstanceKey, limits: Mapping[str, RaisedLimit]) -> None: ...
+
     async def store_durability(self, master: InstanceKey, record: DurabilityRecord) -> None: ...
 
 
@@ -176,6 +186,10 @@ class ChangeState:
     """The executed GTID set of a failed master that responded only at that port, and is replaced anyway."""
     commit_lock: CommitLock | None = None
     """The lock on the old master of a takeover. The caller of the change ends it after the post hooks."""
+    reconnected: set[InstanceKey] = field(default_factory=set)
+    """The replicas that have connected after RECONNECT_RECEIVER restarted their IO threads."""
+    limits_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Concurrent steps take turns in raising a master's limits."""
     side_effects: list[str] = field(default_factory=list)
     """The unplanned changes to settings, which are added to the summary in the log."""
 
@@ -196,6 +210,8 @@ class Environment:
     announce_writer: Callable[[WriterChange], None] = lambda _change: None
     commit_locks: CommitLocks = field(default_factory=CommitLocks)
     cluster_id: str = ""
+    is_managed: bool = False
+    """Whether the cluster has a ``DurabilityPolicy``."""
     supervisor: Supervisor = field(default_factory=Supervisor)
     timing: Timing = field(default_factory=Timing)
     credentials_query: str = ""

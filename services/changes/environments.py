@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import NoReturn, cast
@@ -12,20 +13,24 @@ from services.changes.client_traffic import Clients
 from services.changes.commit_locks import CommitLocks
 from services.changes.environment import ClusterStore, Environment, Journal
 from services.changes.failed_reconnects import tag_failed_reconnect
+from services.changes.open_restarts import OpenRestarts
 from services.changes.sessions import Sessions
 from services.changes.step_errors import RecoveryInterruptedError
 from services.changes.wait_reports import WaitReporter
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.config import EffectiveSettings
 from services.host.times import add_seconds, utc_now
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.raised_limits import RaisedLimit, format_limits, parse_limits
 from services.model.records.durability_record import DurabilityRecord
-from services.model.records.recoveries import OPERATION, DeposedMaster, JournalEntry, Recovery
+from services.model.records.recoveries import OPERATION, AnalysisEntry, DeposedMaster, JournalEntry, Recovery
 from services.model.records.registrations import InstanceTag
 from services.model.request_errors import NodeError
-from services.model.tags import MISSING_CHANNEL, TagTerm
-from services.mysql.session import LeaderLease
+from services.model.tags import MISSING_CHANNEL, RAISED_LIMITS, TagTerm
+from services.mysql.session import FencedSession, LeaderLease
+from services.mysql.standby import StandbyConnections
 from services.planning.operations.kinds import kind_of
+from services.policies.analysis import durability_policy
 from services.policies.polling import login
 from services.policies.recovery import timing
 from services.store.errors import MasterChangedError, StoreError
@@ -69,6 +74,7 @@ def dry_run_environment(settings: EffectiveSettings, lease: LeaderLease) -> Envi
 class _ClusterInStore:
     store: Store
     observer: ChangeObserver
+    restarts: OpenRestarts
     journal: Journal
     recovery: Recovery
     lease: LeaderLease
@@ -159,6 +165,20 @@ class _ClusterInStore:
         elif master in await self.store.tags.keys_with(MISSING_CHANNEL):
             await self.store.tags.remove(TagTerm(MISSING_CHANNEL), key=master)
 
+    def restarting_receiver(self, replica: FencedSession) -> AbstractAsyncContextManager[int]:
+        return self.restarts.recorded(self._id, replica, self.lease.term)
+
+    async def raised_limits(self, server: InstanceKey) -> dict[str, RaisedLimit]:
+        return parse_limits((await self.store.tags.values_of(RAISED_LIMITS))[RAISED_LIMITS].get(server, ""))
+
+    async def store_raised_limits(self, server: InstanceKey, limits: Mapping[str, RaisedLimit]) -> None:
+        if limits:
+            await self.store.tags.put(
+                InstanceTag(key=server, name=RAISED_LIMITS, value=format_limits(limits))
+            )
+        else:
+            await self.store.tags.remove(TagTerm(RAISED_LIMITS), key=server)
+
     async def store_durability(self, master: InstanceKey, record: DurabilityRecord) -> None:
         await self.store.durability.put(self._id, master, record, term=self.lease.term)
 
@@ -169,6 +189,17 @@ class Environments:
     observer: ChangeObserver
     clients: Clients
     commit_locks: CommitLocks
+    standby: StandbyConnections
+    restarts: OpenRestarts
+
+    def without_journal(
+        self, cluster_id: str, settings: EffectiveSettings, lease: LeaderLease
+    ) -> Environment:
+        entry = AnalysisEntry(
+            analyzed_instance_key=NO_KEY, analysis="", cluster_name="", cluster_id=cluster_id
+        )
+        unregistered = Recovery(uid="", analysis_entry=entry, recovery_start_timestamp="", term=lease.term)
+        return replace(self.of(unregistered, settings, lease, _NoJournal(), str), waits=WaitReporter())
 
     def of(
         self,
@@ -191,11 +222,12 @@ class Environments:
         return replace(
             base,
             recovery_uid=recovery.uid,
-            sessions=Sessions(base.login, lease, base.timing),
+            sessions=Sessions(base.login, lease, base.timing, spare=self.standby),
             journal=journal,
             cluster=_ClusterInStore(
                 store=self.store,
                 observer=self.observer,
+                restarts=self.restarts,
                 journal=journal,
                 recovery=recovery,
                 lease=lease,
@@ -206,6 +238,7 @@ class Environments:
             announce_writer=self.observer.announce_writer,
             commit_locks=self.commit_locks,
             cluster_id=entry.cluster_id,
+            is_managed=durability_policy(settings).is_managed,
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,
             waits=WaitReporter(report_wait),
         )

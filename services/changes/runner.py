@@ -30,6 +30,7 @@ from services.changes.cluster_locks import ClusterLock, ClusterLocks
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
 from services.changes.commit_locks import CommitLocks
+from services.changes.environment import Environment
 from services.changes.environments import Environments
 from services.changes.errors import ChangeInterruptedError, ChangeRefusedError
 from services.changes.hooks import RecoveryHooks
@@ -37,6 +38,7 @@ from services.changes.journal.explanation import RECORD_KIND, record_to_json
 from services.changes.journal.plans import read_plans
 from services.changes.journal.reply_warning import WARNING_KIND
 from services.changes.journal.store_journal import StoreJournal
+from services.changes.open_restarts import OpenRestarts
 from services.changes.results import ChangeResult
 from services.changes.step_errors import ExecutionError
 from services.cluster_record.lost_data import describe_data_loss, master_before_data_loss
@@ -47,6 +49,7 @@ from services.integrations.publish.hook_context import HookContext
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase, Recovery
 from services.mysql.session import LeaderLease, LeaseEndedError
+from services.mysql.standby import StandbyConnections
 from services.policies.recovery import hook_policy
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
 from services.store.store import Store
@@ -104,7 +107,10 @@ class ChangeRunner:
         self.commit_locks = CommitLocks()
         self.follow_ups = TaskSet()
         """Work that outlasts its change. It is not journalled, and ends with the term."""
-        self._environments = Environments(store, observer, clients, self.commit_locks)
+        self.standby, self.restarts = StandbyConnections(), OpenRestarts(store)
+        self._environments = Environments(
+            store, observer, clients, self.commit_locks, self.standby, self.restarts
+        )
         self._active: dict[str, ActiveChange] = {}
         self._changed_at: dict[str, float] = {}  # by cluster id
         self._settled_at = time.monotonic() + _SETTLE_SECONDS
@@ -115,6 +121,10 @@ class ChangeRunner:
 
     def settings_of(self, view: ClusterView) -> EffectiveSettings:
         return settings_for(self._settings(), view.cluster.name, view.cluster.alias)
+
+    def unregistered_environment(self, view: ClusterView, lease: LeaderLease) -> Environment:
+        """Return an environment without a journal, for steps that store their own progress."""
+        return self._environments.without_journal(view.cluster.id, self.settings_of(view), lease)
 
     async def deposed_masters(self) -> frozenset[InstanceKey]:
         """Read the deposed masters from the store. Raises ChangeRefusedError if the store fails."""
@@ -162,6 +172,7 @@ class ChangeRunner:
         if tasks:
             await asyncio.wait(tasks, timeout=2.0)
         self.follow_ups.cancel()
+        self.standby.close()
         await self.commit_locks.release_all()
         await self.hooks.stop()
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 
+from services.model.channel import HOST_BLOCKED, TOO_MANY_CONNECTIONS
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.mysql.admin_port import AdminPort
-from services.mysql.connection import Login
+from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, LostError
 from services.mysql.session import FencedSession, LeaderLease
 from services.mysql.standby import StandbyConnections
@@ -31,8 +33,11 @@ class Sessions:
         *,
         dry_run: bool = False,
         standby: StandbyConnections | None = None,
+        spare: StandbyConnections | None = None,
     ) -> None:
-        self._standby = standby
+        """The connections of ``standby`` are tried first, and those of ``spare`` after a refusal."""
+        self._standby, self._spare = standby, spare or standby
+        self._kept: dict[InstanceKey, bool] = {}  # by `use_spare`: whether the spare connection worked
         self._connect = FencedSession.open_for_reading if dry_run else FencedSession.open
         self._login = login
         self._lease = lease
@@ -68,8 +73,9 @@ class Sessions:
             session = self._open.get(key)
             if session is None or session.closed:
                 timeout = timeout or self._timing.statement
-                session = await self._session_from_standby(key)
-                session = session or await self._connect(key, self._login, self._lease, timeout=timeout)
+                # A timeout proves nothing, because a firewall may have dropped the idle connection.
+                session = await self._session_from(self._standby, key, _STANDBY_SECONDS)
+                session = session or await self._log_in(key, timeout)
                 self._open[key] = session
                 if key in self._known:
                     session.semi_sync_names = self._known[key].semi_sync_source_names
@@ -77,15 +83,60 @@ class Sessions:
                 session.select_channel(self._known[key])
             return session
 
-    async def _session_from_standby(self, key: InstanceKey) -> FencedSession | None:
-        """Try a standby connection. A timeout proves nothing, because a firewall may have dropped it."""
-        connection = self._standby.take(key, self._login) if self._standby is not None else None
+    async def _session_from(
+        self, pool: StandbyConnections | None, key: InstanceKey, timeout: float
+    ) -> FencedSession | None:
+        connection = pool.take(key, self._login) if pool is not None else None
         if connection is None:
             return None
         try:
-            return await FencedSession.on(connection, self._login, self._lease, timeout=_STANDBY_SECONDS)
+            return await FencedSession.on(connection, self._login, self._lease, timeout=timeout)
         except (LostError, ConnectError):
             return None
+
+    async def _log_in(self, key: InstanceKey, timeout: float) -> FencedSession:
+        try:
+            return await self._connect(key, self._login, self._lease, timeout=timeout)
+        except ConnectError as error:
+            connection = await self._other_way_in(key, error)
+        return await FencedSession.on(connection, self._login, self._lease, timeout=timeout)
+
+    async def _other_way_in(self, key: InstanceKey, refusal: ConnectError) -> Connection:
+        """Return a connection to a server that is full or blocks this host. Otherwise raise ``refusal``."""
+        if self._spare is not None and refusal.errno in (TOO_MANY_CONNECTIONS, HOST_BLOCKED):
+            if (connection := self._spare.take(key, self._login)) is not None:
+                return connection
+            if key in self._known and (port := AdminPort.of(self._known[key])) is not None:
+                with suppress(ConnectError):
+                    return await port.connect(self._login)
+        raise refusal
+
+    async def independent(self, key: InstanceKey, *, purpose: str) -> FencedSession:
+        """Open a session that disturbs no change. The caller must close it."""
+        timeout = self._timing.statement
+        try:
+            connection = await Connection.open(key, self._login, timeout=timeout)
+        except ConnectError as error:
+            connection = await self._other_way_in(key, error)
+        return await FencedSession.independent_on(connection, self._login, self._lease, timeout, purpose)
+
+    async def use_spare(self, key: InstanceKey) -> None:
+        """Prefer the spare connection to a server that is filling up. `close` keeps it as the spare."""
+        session = await self._session_from(self._spare, key, self._timing.statement)
+        self._kept[key] = session is not None
+        if session is not None:
+            self._open[key] = session
+
+    def is_on_spare(self, key: InstanceKey) -> bool:
+        return self._kept.get(key, False)
+
+    async def on_busy_server(self, server: Instance) -> FencedSession:
+        """Return a session on a server whose thread pool may be full, if necessary at its admin port."""
+        if self.get_if_ready(server.key) is not None or AdminPort.of(server) is None:
+            return await self.on(server.key)
+        self.register_failed_master(server)
+        self.retry_failed(server.key)
+        return await self.reconnect(server.key, or_admin_port=True)
 
     def get_if_ready(self, key: InstanceKey) -> FencedSession | None:
         """Return a server's session if it is open and no STOP is pending on it, otherwise None."""
@@ -160,7 +211,13 @@ class Sessions:
             task.cancel()
         sessions, self._open = list(self._open.values()), {}
         try:
-            await asyncio.gather(*(session.close() for session in sessions), return_exceptions=True)
+            await asyncio.gather(*map(self._end, sessions), return_exceptions=True)
         finally:  # a cancellation can skip some close() calls, and those sessions would keep their locks
             for session in sessions:
                 session.abort()
+
+    async def _end(self, session: FencedSession) -> None:
+        if self._spare is None or session.key not in self._kept or session.uses_admin_port:
+            await session.close()
+        else:
+            await self._spare.put_back(await session.release(), is_new=not self._kept[session.key])

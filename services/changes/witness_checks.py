@@ -10,8 +10,8 @@ import asyncio
 import contextlib
 import math
 import time
-import zlib
 from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from weakref import WeakValueDictionary
 
@@ -28,6 +28,7 @@ from services.changes.failover.witness_receiver import (
     set_net_timeout,
     watch,
 )
+from services.changes.open_restarts import OpenRestarts
 from services.changes.steps.blocked_replicas import describe_blockers, has_waiting_stop
 from services.config import Settings
 from services.model.instance import Instance, ThreadState
@@ -65,13 +66,15 @@ class Witnesses:
         lease: Callable[[], LeaderLease | None],
         event: ReportEvent,
         states: ClusterStates,
+        *,
+        restarts: OpenRestarts | None = None,
     ) -> None:
         self._store = store
         self._settings = settings
         self._lease = lease
         self._event = event
         self._states = states
-        self._net_timeouts: dict[InstanceKey, int] = {}  # still to be restored
+        self.restarts = restarts or OpenRestarts(store)
         self._restart_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def test(
@@ -151,27 +154,12 @@ class Witnesses:
         finally:
             await session.close()
 
-    @contextlib.asynccontextmanager
-    async def _saved_net_timeout(self, cluster_id: str, session: FencedSession) -> AsyncIterator[int]:
-        """Store and yield the replica's original timeout. If the body fails, `restore` finds the record."""
-        key = session.key
-        # A host name may be too long for the store.
-        name = f"{cluster_id}/{zlib.crc32(str(key).encode()):08x}"
-        (row,) = await session.read(f"SELECT @@global.{session.dialect.net_timeout} AS seconds")
-        net_timeout = self._net_timeouts.get(key, int(row["seconds"]))
-        await self._store.witnesses.begin(name, key, net_timeout, term=self._current_lease().term)
-        self._net_timeouts[key] = net_timeout
-        yield net_timeout
-        with contextlib.suppress(StoreError):  # `restore` retries it
-            await self._forget(name, key)
-
-    async def _forget(self, name: str, key: InstanceKey) -> None:
-        self._net_timeouts.pop(key, None)
-        await self._store.witnesses.end(name)
+    def _saved_net_timeout(self, cluster_id: str, session: FencedSession) -> AbstractAsyncContextManager[int]:
+        return self.restarts.recorded(cluster_id, session, self._current_lease().term)
 
     async def restore(self, left: Mapping[str, tuple[InstanceKey, int]]) -> None:
         """Restore the witnesses of interrupted tests, except in clusters where a recovery is running."""
-        self._net_timeouts = dict(left.values())
+        self.restarts.take_over(left.values())
 
         async def restore_cluster(cluster_id: str) -> None:
             if not self._states.may_enter(cluster_id, State.RESTORING_WITNESS):
@@ -198,7 +186,7 @@ class Witnesses:
                 has_source = now.master_key.is_server_address and now.master_key not in deposed
                 restore = reconnect if has_source and _keeps_relay_log(session, now) else set_net_timeout
                 await restore(session, net_timeout)
-            await self._forget(name, key)
+            await self.restarts.forget(name, key)
         except _ERRORS as error:
             _log.warning("could not restore a witness", instance=str(key), reason=str(error))
         else:

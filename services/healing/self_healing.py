@@ -9,6 +9,7 @@ from typing import Any
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
 from services.healing.attempts import Attempts
+from services.healing.commit_waits import CommitWaits
 from services.healing.durability_keeper import DurabilityKeeper
 from services.healing.rebuilds import Rebuilds
 from services.healing.returning_servers import REJOIN_REQUESTS, ReturningServers
@@ -37,6 +38,7 @@ class SelfHealing:
     ) -> None:
         self._attempts = attempts = Attempts(spawn)
         self._keeper = DurabilityKeeper(coordinator, operations, attempts)
+        self._waits = CommitWaits(coordinator, attempts)
         self.rebuilds = Rebuilds(coordinator, self._keeper)
         self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
         operations.register(names_run_by(Driver.REBUILD), self.rebuilds.request)
@@ -48,7 +50,9 @@ class SelfHealing:
         master = view.instance(view.cluster.master_key)
         if master is not None and not view.cluster.is_fragment and is_master_again(master, view.instances):
             self._attempts.start((REBUILD, master.key), partial(self._abandon_rebuild, master.key))
-        return self._keeper.start_due_plans(view, lease)
+        reasons = self._keeper.start_due_plans(view, lease)
+        self._waits.start_due_attempts(view, lease)
+        return reasons
 
     async def _abandon_rebuild(self, key: InstanceKey) -> None:
         self._attempts.postpone((REBUILD, key), _RETRY_SECONDS)

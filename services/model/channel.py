@@ -16,15 +16,18 @@ from services.model.value import Value
 
 __all__ = [
     "GROUP_CHANNELS",
+    "HOST_BLOCKED",
     "LOGIN_ERRNOS",
     "NETWORK_ERRNOS",
     "NO_TLS",
     "OFFLINE_ERRNOS",
+    "TOO_MANY_CONNECTIONS",
     "Channel",
     "ChannelTls",
     "ThreadState",
     "channel_fields",
     "is_relay_log_error",
+    "is_transient_error",
 ]
 
 GROUP_CHANNELS = "group_replication_"
@@ -59,6 +62,16 @@ NETWORK_ERRNOS = frozenset(
 
 2026 (CR_SSL_CONNECTION_ERROR) is excluded, because a live server with a rejected certificate also causes it.
 """
+TOO_MANY_CONNECTIONS = 1040  # 1203 and 1226 are per-account limits; other accounts can still connect
+HOST_BLOCKED = 1129
+_TRANSIENT_ERRNOS = NETWORK_ERRNOS | {
+    TOO_MANY_CONNECTIONS,
+    HOST_BLOCKED,
+    1042,  # ER_BAD_HOST_ERROR: the source could not look up the replica's name
+    1043,  # ER_HANDSHAKE_ERROR
+    1053,  # ER_SERVER_SHUTDOWN
+    1135,  # ER_CANT_CREATE_THREAD
+}
 
 
 class ThreadState(str, Enum):
@@ -146,3 +159,8 @@ def channel_fields(channel: Channel) -> dict[str, object]:
 def is_relay_log_error(errno: int, text: str) -> bool:
     """Return whether an SQL thread's error means that it cannot read its relay log."""
     return errno in _RELAY_LOG_ERRNOS or (errno in _FATAL_ERRNOS and bool(_BAD_HEADER.search(text)))
+
+
+def is_transient_error(errno: int | None) -> bool:
+    """Return whether a connecting IO thread may be retried at once. A refused login can lock the account."""
+    return not errno or errno in _TRANSIENT_ERRNOS

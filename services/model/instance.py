@@ -9,7 +9,14 @@ from enum import Enum
 
 from services.model.abilities import Feature
 from services.model.addresses import OUTSIDE_NETWORKS
-from services.model.channel import GROUP_CHANNELS, NO_TLS, Channel, ChannelTls, ThreadState
+from services.model.channel import (
+    GROUP_CHANNELS,
+    NO_TLS,
+    TOO_MANY_CONNECTIONS,
+    Channel,
+    ChannelTls,
+    ThreadState,
+)
 from services.model.commit_wait import CommitWait
 from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, BinlogCoordinates
 from services.model.external_channel import ExternalChannel
@@ -95,6 +102,7 @@ class Instance(Value, frozen=True, kw_only=True):
     is_polled_over_tls: bool = False
     admin_address: str = ""  # empty for extra_port, which listens at the ordinary address
     admin_port: int = 0  # admin_port or extra_port, if the server listens there
+    has_thread_pool: bool = False  # that of MariaDB or Percona Server
     uptime_seconds: int = 0
     started_at: int = 0  # Unix time, by the server's clock
     server_id: int = 0
@@ -226,6 +234,7 @@ class Instance(Value, frozen=True, kw_only=True):
     is_at_connection_limit: bool = False  # only on MariaDB, which does not count these refusals
     refused_connections: int = 0
     """The number of connections refused since startup because the connection limit was reached."""
+    blocked_hosts: tuple[str, ...] = ()  # by max_connect_errors; only performance_schema shows them
 
     # results of the latest checks
     last_check_outcome: CheckOutcome = CheckOutcome.UNKNOWN
@@ -239,6 +248,8 @@ class Instance(Value, frozen=True, kw_only=True):
     """The start of the last successful check, on the same clock as ``checked_at``."""
     contact_at: float = 0.0
     """The time of the last sign of life, set while checks fail. It is usually later than ``seen_at``."""
+    returned_at: float = 0.0
+    """The start of the first check that the server answered after a timeout."""
     received_at: float = 0.0
     """The start of the first check that showed the current ``read_coordinates``."""
     last_seen_timestamp: str = ""  # UTC, 2026-11-22T20:46:24Z
@@ -288,6 +299,7 @@ class Instance(Value, frozen=True, kw_only=True):
     unreceived_seconds: int = 0  # how long its IO thread has received nothing although its source is ahead
     exposures: tuple[Exposure, ...] = ()  # its own and, on a master, those of forgotten servers
     has_failed_reconnect: bool = False  # tagged FAILED_RECONNECT
+    raised_limits: str = ""  # the value of the tag RAISED_LIMITS
     is_retired: bool = False  # tagged RETIRED
     is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
@@ -422,7 +434,9 @@ class Instance(Value, frozen=True, kw_only=True):
 
     @property
     def may_be_waiting_for_ack(self) -> bool:
-        """Return whether polls hang, as they do on MariaDB while commits wait for a semi-sync replica."""
+        """Return whether polls fail as if commits waited for a replica: on MariaDB, or on a full master."""
+        if self.last_check_errno == TOO_MANY_CONNECTIONS:
+            return self.semi_sync_master_enabled and not self.read_only
         is_late = self.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED)
         return self.semi_sync_master_enabled and is_late and not self.last_check_errno
 

@@ -25,6 +25,7 @@ __all__ = [
     "INCOMPLETE_REWIND",
     "MISSING_CHANNEL",
     "NEEDS_ACCEPT_LOSS",
+    "RAISED_LIMITS",
     "RETIRED",
     "SKIPPED_TRANSACTION",
     "UNVERIFIED_TABLES",
@@ -51,6 +52,8 @@ MISSING_CHANNEL = "missing-external-channel"
 """The tag of a master on which the channels to the external sources in its value could not be created."""
 FAILED_RECONNECT = "did-not-reconnect"
 """The tag of a replica that has not replicated since orchestray restarted its IO thread, with that time."""
+RAISED_LIMITS = "raised-limits"
+"""The tag of a server whose connection limits were raised while its commits waited, with their values."""
 RETIRED = "retired"
 """The tag of a server that was removed for good. It is rediscovered only if it replicates again."""
 _NEGATION_PREFIXES = ("~", "!")

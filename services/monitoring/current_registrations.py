@@ -55,6 +55,7 @@ class CurrentRegistrations:
     """The names of the tables that a crash may have changed, by server."""
     missing_sources: Mapping[InstanceKey, str] = field(default_factory=dict)
     """The external sources to which a promotion could not create channels, by promoted server."""
+    raised_limits: Mapping[InstanceKey, str] = field(default_factory=dict)
     exposures: tuple[Exposure, ...] = ()
     login_tests: Mapping[str, LoginTest] = field(default_factory=dict)
     """The results by cluster id."""
@@ -95,7 +96,8 @@ class CurrentRegistrations:
         missing = {resolve(key): sources for key, sources in self.missing_sources.items()}
         exposures = self._exposures_by_server(inventory)
         declined = self._current_declines(inventory)
-        keys.update(unverified, missing, exposures, declined)
+        raised = {resolve(key): limits for key, limits in self.raised_limits.items()}
+        keys.update(unverified, missing, exposures, declined, raised)
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -114,6 +116,7 @@ class CurrentRegistrations:
                 "declined_repair": declined.get(key, ""),
                 "is_half_rewound": key in half_rewound,
                 "has_failed_reconnect": key in failed_reconnects,
+                "raised_limits": raised.get(key, ""),
                 "is_retired": key in retired,
                 "is_unrouted": key in self.unrouted,
                 "needs_accept_loss": key in unclonable,

@@ -108,6 +108,7 @@ def _is_registered(instance: Instance) -> bool:
         or instance.declined_repair
         or instance.is_half_rewound
         or instance.has_failed_reconnect
+        or instance.raised_limits
         or instance.is_retired
         or instance.is_unrouted
         or instance.needs_accept_loss

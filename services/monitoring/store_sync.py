@@ -20,6 +20,7 @@ from services.model.tags import (
     INCOMPLETE_REWIND,
     MISSING_CHANNEL,
     NEEDS_ACCEPT_LOSS,
+    RAISED_LIMITS,
     RETIRED,
     SKIPPED_TRANSACTION,
     UNVERIFIED_TABLES,
@@ -44,6 +45,7 @@ __all__ = ["StoreSync"]
 
 _log = structlog.get_logger(__name__)
 _EFFECTIVE_TAGS = (
+    RAISED_LIMITS,
     FAILED_RECONNECT,
     INCOMPLETE_COPY,
     NEEDS_ACCEPT_LOSS,
@@ -240,6 +242,7 @@ class StoreSync:
             half_rewound=frozenset(tagged[INCOMPLETE_REWIND]),
             unverified=tagged[UNVERIFIED_TABLES],
             missing_sources=tagged[MISSING_CHANNEL],
+            raised_limits=tagged[RAISED_LIMITS],
             exposures=await read_exposures(store, tagged[EXPOSED_READERS]),
             login_tests=login_tests,
             declined=tuple(declined.values()),

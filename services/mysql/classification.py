@@ -27,6 +27,7 @@ from services.model.progress import Progress
 from services.mysql.column_values import decoded_values
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
+from services.mysql.reserved_connection import is_reserved
 from services.mysql.session_state import USER_QUERIES
 
 __all__ = ["Classifier", "ClassifyingQueries"]
@@ -161,6 +162,7 @@ class Classifier:
         self._on_change = on_change
         self._polled = asyncio.Event()
         self._connection: Connection | None = None
+        self._has_reserved_place = False
         self._detected: dict[str, Any] = {}
         self._detected_at = float("-inf")
         self._lag: int | None = None
@@ -205,6 +207,8 @@ class Classifier:
                 self._polled.clear()
                 try:
                     await self._run_queries()
+                    if self._has_reserved_place:
+                        self._disconnect()
                     backoff.reset()
                     pause = self._pause
                 except MySQLError as error:
@@ -233,6 +237,7 @@ class Classifier:
             self._disconnect()
         if self._connection is None or self._connection.closed:
             self._connection = await _UserQueryConnection.open(self._key, self._login, timeout=self._timeout)
+            self._has_reserved_place = await is_reserved(self._connection, timeout=self._timeout)
             # Have the server abort a query too, so that it holds no locks once the client stops waiting.
             seconds = self._timeout * _SERVER_FRACTION
             limit = (

@@ -7,6 +7,7 @@ at increasing intervals.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import Iterable
@@ -19,6 +20,7 @@ from services.model.commit_wait import (
     StuckCommitDetector,
     WaitCause,
     WaitingSession,
+    is_waiting_for_ack,
 )
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
@@ -30,6 +32,11 @@ from services.mysql.lock_holders import find_lock_holder
 __all__ = ["CommitSampler", "is_writable_master"]
 
 _PAUSE_SECONDS = (4.0, 60.0)
+_LOCKED_SECONDS, _SAMPLE_SECONDS = 2.5, 0.1
+_COUNTERS = (
+    "SHOW GLOBAL STATUS WHERE Variable_name IN "
+    "('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_yes_tx')"
+)
 _DISK_FULL_STATE = "waiting for someone to free space"
 
 
@@ -42,6 +49,7 @@ class CommitSampler:
         self.looked_at = 0.0  # time of the last successful sample
         self.is_disk_full = False
         """Whether a thread of a replica has waited for disk space since its last successful poll."""
+        self._has_queue = False  # whether other commits were queued behind one that waited for a replica
         self._watch = StuckCommitDetector()
         self._last_position: BinlogCoordinates | None = None
         self._not_before = 0.0
@@ -69,6 +77,28 @@ class CommitSampler:
             if self.found is None:
                 self._not_before = now + self._backoff.next()
 
+    async def is_log_locked(self, connection: Connection, dialect: Dialect, *, timeout: float) -> bool:
+        """Return whether a MariaDB poll would hang: the commits behind a waiting one lock the binary log.
+
+        The session of such a poll would survive a disconnect and a KILL. Raises LostError.
+        """
+        first, deadline = None, time.monotonic() + _LOCKED_SECONDS
+        with contextlib.suppress(StatementError):
+            while time.monotonic() < deadline:
+                (rows,) = await connection.query(_COUNTERS, timeout=timeout)
+                waiting, acknowledged = (
+                    sum(int(row["Value"]) for row in rows if row["Variable_name"].endswith(end))
+                    for end in ("wait_sessions", "yes_tx")
+                )
+                first = acknowledged if first is None else first
+                if not waiting or acknowledged != first:
+                    return False
+                await self.take_sample(connection, dialect, timeout=timeout)
+                if not self._has_queue or is_waiting_for_ack(self.found):
+                    return self._has_queue
+                await asyncio.sleep(_SAMPLE_SECONDS)
+        return False
+
     async def check_disk(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         with contextlib.suppress(MySQLError):
             (sessions,) = await _read_sessions(connection, dialect, [_DISK_FULL_STATE], timeout=timeout)
@@ -87,6 +117,8 @@ class CommitSampler:
                 for row in sessions
                 if (cause := WAITING_STATES.get(str(row["State"]).lower())) is not None
             }
+            causes = {wait.cause for wait in waiting.values()}
+            self._has_queue = causes >= {WaitCause.ACKNOWLEDGEMENT, WaitCause.SERVER}
             self.found = self._watch.seen(waiting, str(executed[0]["executed"] or ""), now)
             if self.found is None or not self.found.seconds:
                 return

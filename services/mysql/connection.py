@@ -26,6 +26,7 @@ import pymysql
 from pymysql.cursors import DictCursor
 
 from services.host import round_trips
+from services.model.channel import TOO_MANY_CONNECTIONS
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.errors import (
@@ -63,6 +64,8 @@ _REFUSED_LOGIN_ROUND_TRIPS = 6
 _STATEMENT_ROUND_TRIPS = 2  # a long reply needs a second round trip
 _requires_tls: set[InstanceKey] = set()
 """High-latency servers that rejected a login without TLS. Skipping that attempt saves round trips."""
+_FULL_SERVER_RETRIES, _FULL_SERVER_PAUSE_SECONDS = 10, 0.017
+"""Every client that a full server refuses occupies the administrators' connection during its handshake."""
 _SECURE_TRANSPORT_REQUIRED = 3159
 _ACCESS_DENIED = 1045
 """This error is also returned for a non-TLS login to a REQUIRE SSL account, regardless of the password."""
@@ -96,6 +99,20 @@ class Connection:
         If the name does not resolve, the server's last address is tried. That attempt, and one with a second
         password, each get a timeout of their own.
         """
+        deadline = time.monotonic() + timeout
+        for _ in range(_FULL_SERVER_RETRIES):
+            try:
+                return await cls._open_by_name(key, login, timeout, greeted)
+            except ConnectError as error:
+                if error.errno != TOO_MANY_CONNECTIONS or time.monotonic() > deadline:
+                    raise
+            await asyncio.sleep(_FULL_SERVER_PAUSE_SECONDS)
+        return await cls._open_by_name(key, login, timeout, greeted)
+
+    @classmethod
+    async def _open_by_name(
+        cls, key: InstanceKey, login: Login, timeout: float, greeted: Callable[[], None]
+    ) -> Connection:
         try:
             return await cls._open_at(key, key, login, timeout, greeted)
         except ConnectError as error:

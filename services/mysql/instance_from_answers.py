@@ -153,6 +153,9 @@ def instance_from_poll(
         instance = apply_galera(
             instance, named_values((*answers[Topic.GALERA], *answers[Topic.GALERA_STATUS]))
         )
+    if Topic.BLOCKED_HOSTS in new:
+        blocked = tuple(text(row["address"]) for row in answers[Topic.BLOCKED_HOSTS])
+        instance = with_fields(instance, {"blocked_hosts": blocked})
     if new & _EVENT_TOPICS:
         instance = with_fields(instance, _event_fields(instance, answers))
     # Compute the start time once per connection, so that rounding cannot make it fluctuate.

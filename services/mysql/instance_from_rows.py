@@ -108,6 +108,7 @@ def apply_master_settings(instance: Instance, variables: Sequence[Row]) -> Insta
             "master_settings": setting_values(values),
             "admin_address": admin_address,
             "admin_port": _int_value(values, "admin_port" if admin_address else "extra_port"),
+            "has_thread_pool": values.get("thread_handling") == "pool-of-threads",
             "may_reorder_commits": keeps_order == "OFF" and workers not in ("0", "1"),
             "skips_marked_events": values.get("replicate_events_marked_for_skip", "").startswith("FILTER"),
         },

@@ -225,7 +225,8 @@ class PolledServer:
     @property
     def _is_closed(self) -> bool:
         """Return whether a setting keeps applications out. A DBA who changes it expects a prompt result."""
-        return self._last is not None and is_any_closed(self._last[1].master_settings)
+        known = self._last[1] if self._last is not None else None
+        return known is not None and (is_any_closed(known.master_settings) or bool(known.blocked_hosts))
 
     @property
     def _lacks_login(self) -> bool:

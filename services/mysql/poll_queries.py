@@ -49,7 +49,7 @@ _APPLIER_NAMES = (
     "replica_parallel_workers", "replica_preserve_commit_order",
     "slave_parallel_workers", "slave_preserve_commit_order", "replicate_events_marked_for_skip",
 )  # fmt: skip
-_PORT_NAMES = ("admin_address", "admin_port", "extra_port")
+_PORT_NAMES = ("admin_address", "admin_port", "extra_port", "thread_handling")
 _MASTER_SETTINGS = (
     f"SHOW GLOBAL VARIABLES WHERE Variable_name IN {VARIABLE_NAMES + _APPLIER_NAMES + _PORT_NAMES}"
 )
@@ -66,6 +66,10 @@ _STATUS = (
 )
 _EVENTS = (
     "SELECT EVENT_SCHEMA AS db, EVENT_NAME AS name FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'"
+)
+_BLOCKED_HOSTS = (
+    "SELECT IP AS address FROM performance_schema.host_cache "
+    "WHERE SUM_CONNECT_ERRORS >= @@global.max_connect_errors ORDER BY IP LIMIT 20"
 )
 _WITH_READERS = (
     f" OR Variable_name IN {READER_COUNTS[:2]} OR (Variable_name = '{READER_COUNTS[2]}' "
@@ -92,6 +96,7 @@ class Topic(str, Enum):
     GROUP = "group"
     SETTINGS = "settings"
     MASTER_SETTINGS = "master settings"
+    BLOCKED_HOSTS = "blocked hosts"
     GRANTS = "grants"
     SOURCES = "sources"
     APPLIERS = "appliers"
@@ -158,6 +163,9 @@ def poll_queries(dialect: Dialect, *, performance_schema: bool) -> tuple[PollQue
         PollQuery(Topic.GROUP, dialect.group_members if performance_schema else "", is_quiet=True),
         PollQuery(Topic.SETTINGS, f"SELECT {_select_list(dialect.settings)}", is_rare=True, is_vital=True),
         PollQuery(Topic.MASTER_SETTINGS, _MASTER_SETTINGS, is_rare=True),
+        PollQuery(
+            Topic.BLOCKED_HOSTS, _BLOCKED_HOSTS if performance_schema else "", is_rare=True, is_quiet=True
+        ),
         PollQuery(Topic.GRANTS, SHOW_GRANTS, is_rare=True, is_quiet=True),  # fails with skip-grant-tables
         PollQuery(Topic.SOURCES, dialect.channel_details, is_rare=True, is_quiet=True),
         PollQuery(Topic.APPLIERS, dialect.gtid_assigning_channels, is_rare=True, is_quiet=True),
@@ -171,7 +179,8 @@ def regular_queries(
     queries: tuple[PollQuery, ...], with_readers: bool, with_events: bool, with_settings: bool
 ) -> tuple[PollQuery, ...]:
     """Return the queries of a poll that omits the rare ones."""
-    wanted = {Topic.EVENTS: with_events, Topic.MASTER_SETTINGS: with_settings, Topic.SOURCES: with_settings}
+    settings = Topic.MASTER_SETTINGS, Topic.SOURCES, Topic.BLOCKED_HOSTS
+    wanted = {Topic.EVENTS: with_events, **dict.fromkeys(settings, with_settings)}
     return tuple(
         query
         for query in queries

@@ -28,6 +28,7 @@ from services.mysql.pacer import Pacer
 from services.mysql.poll import PartialPollError, PolledServer
 from services.mysql.quiet_polls import QuietPolls
 from services.mysql.quiet_watch import SentCommand
+from services.mysql.reserved_connection import is_reserved
 from services.mysql.server_identity import ReportedNameVerifier
 from services.mysql.server_socket import speaks_http
 from services.mysql.watch_policy import WatchPolicy
@@ -38,6 +39,7 @@ _PING_OVERDUE = 0.25
 """A ping is overdue after this fraction of the heartbeat interval."""
 
 _STUCK_REPORT_SECONDS = 1.0
+_LOG_LOCKED = "accepts connections, but cannot be polled while its commits wait for a semi-sync replica"
 
 _QUIET_SECONDS_MAX = 600.0
 """A quiet poll does not repeat the verification of a self-reported name, which is due at this interval."""
@@ -46,6 +48,10 @@ _REGRANT_SECONDS = 15.0
 """The lifetime of a connection that lacks privileges: a global GRANT applies only to new connections."""
 
 Report = Callable[[Observation], None]
+
+
+class _LogLockedError(Exception):
+    """Raised instead of sending a poll that would hang."""
 
 
 class CheckHooks(NamedTuple):
@@ -83,6 +89,9 @@ class ServerChecks:
             lifetime=policy.lifetime,
         )
         self._login, self._policy, self._pacer, self._hooks = login, policy, pacer, hooks
+        self.is_held_off = False
+        """Whether the last check gave up its connection to a full server, or could not send its poll."""
+        self._has_reserved_place = False
         self._lacks_grants = False
         self._last_polled: Instance | None = None  # result of the last poll on this connection
         self._speaks_http: bool | None = None
@@ -162,6 +171,15 @@ class ServerChecks:
 
     async def check(self, *, light: bool, is_requested: bool, sent: SentCommand | None) -> Observation:
         """Poll the server, or continue the ``sent`` poll. The caller decides whether to `emit` the result."""
+        self.is_held_off = False
+        try:
+            return await self._check(light=light, is_requested=is_requested, sent=sent)
+        finally:
+            if self._has_reserved_place:
+                self._has_reserved_place, self.is_held_off = False, True
+                self.disconnect()
+
+    async def _check(self, *, light: bool, is_requested: bool, sent: SentCommand | None) -> Observation:
         began = time.monotonic() if sent is None else sent.began
         try:
             instance = await self._poll(light=light, is_requested=is_requested, sent=sent)
@@ -175,6 +193,9 @@ class ServerChecks:
         except StatementError as error:
             self.disconnect()
             return self.failure(CheckOutcome.FAILED, error.reason, began, errno=error.errno)
+        except _LogLockedError:
+            self.is_held_off = True
+            return self.failure(CheckOutcome.FAILED, _LOG_LOCKED, began)
         except PartialPollError as error:
             self._lacks_grants = True
             return self.failure(CheckOutcome.FAILED, str(error), began, partial=error.basics_read)
@@ -251,6 +272,13 @@ class ServerChecks:
             self.server = await PolledServer.connect(
                 self.key, self._login, timeout=timeout, policy=policy.discovery
             )
+            self._has_reserved_place = await is_reserved(self.server.connection, timeout=policy.read_timeout)
+        server = self.server
+        is_first = self._last_polled is None and server.dialect.mariadb
+        if is_first and await self._commits.is_log_locked(
+            server.connection, server.dialect, timeout=policy.connect_timeout
+        ):
+            raise _LogLockedError
         side_check: asyncio.Task[None] | None = None
 
         def start_side_check() -> None:

@@ -58,6 +58,7 @@ _GUARD_FAILED = 1242  # the guard fails by provoking "Subquery returns more than
 _LOCK_WAIT_SECONDS = 3.0
 """A killed session takes two seconds to exit if it was stopping an IO thread that hangs while connecting."""
 _FENCES = "SET SESSION wait_timeout=1, lock_wait_timeout=1"
+_NO_FENCES = "SET SESSION wait_timeout=28800, lock_wait_timeout=DEFAULT"
 _INDEPENDENT_FENCES = "SET SESSION wait_timeout=4, lock_wait_timeout=1"
 """Such a session holds back commits, so a brief pause of the leader must not end it."""
 _STATEMENT_SECONDS = 1.5
@@ -176,6 +177,7 @@ class FencedSession:
         self._clock: tuple[float, datetime] | None = None
         self._ping_task: asyncio.Task[None] | None = None
         self._used_at = time.monotonic()
+        self._is_released = False
 
     @classmethod
     async def open(
@@ -240,8 +242,20 @@ class FencedSession:
         """
         _require_lease(lease, key)
         _check_may_change(login, key)
-        name = f"{_lock_name(lease)}:{purpose}"
         connection = await Connection.open(key, login, timeout=timeout)
+        return await cls.independent_on(connection, login, lease, timeout, purpose)
+
+    @classmethod
+    async def independent_on(
+        cls, connection: Connection, login: Login, lease: LeaderLease, timeout: float, purpose: str
+    ) -> FencedSession:
+        """Start a session like ``open_independent``, but on a connection, which the session then owns."""
+        try:
+            _check_may_change(login, connection.key)
+        except BaseException:
+            connection.abort()
+            raise
+        name = f"{_lock_name(lease)}:{purpose}"
         server = await _with_lock(connection, name, _INDEPENDENT_FENCES, timeout)
         session = cls(server, lease, login)
         session._lock, session._ping_task = name, asyncio.ensure_future(session._keep_alive())
@@ -498,9 +512,24 @@ class FencedSession:
         self._stop_pings()
         await self._connection.close()
 
+    async def release(self) -> Connection:
+        """End the session, and hand its connection back without locks. Raises the errors of ``read``."""
+        lock, lease = self._lock, self._lease
+        releases = (
+            f"RELEASE_LOCK('{name}')" for name in (lock, f"{lock}:{lease.term}", f"{lock}#{lease.holder}")
+        )
+        async with self._mutex:
+            self._stop_pings()
+            await self._connection.query(
+                f"DO {', '.join(releases)}; {_NO_FENCES}", timeout=_STATEMENT_SECONDS
+            )
+        self._is_released = True
+        return self._connection
+
     def abort(self) -> None:
         self._stop_pings()
-        self._connection.abort()
+        if not self._is_released:
+            self._connection.abort()
 
     def _stop_pings(self) -> None:
         if self._ping_task is not None:

@@ -44,6 +44,8 @@ _WATCHED_PAUSE_SECONDS = 0.1
 _FULL_AFTER_SECONDS = 1.0
 """The maximum delay between a burst of light checks and the next full check."""
 
+_HELD_OFF_SECONDS = 1.0
+
 _URGENT_FIELDS = (
     "receiver_state", "applier_state", "last_io_errno", "last_sql_errno", "master_key", "read_only",
     "semi_sync_master_enabled", "semi_sync_master_status", "semi_sync_master_timeout_ms",
@@ -279,6 +281,8 @@ class Watcher:
     def _interval(self) -> float:
         if self._failures and self._fast_reconnect:
             return self._policy.heartbeat
+        if self._checks.is_held_off:
+            return min(self._policy.poll, _HELD_OFF_SECONDS)
         if not self._failures and self._phase is not None:
             return self._policy.poll - (time.monotonic() - self._phase) % self._policy.poll
         return self._policy.interval(self._failures)

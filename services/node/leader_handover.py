@@ -24,6 +24,12 @@ from services.planning.rejoin.rebuild import is_master_again
 from services.planning.rejoin.rejoin import stranded_replicas
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.planning.semi_sync.policy_changes import due_plans
+from services.planning.semi_sync.waiting_commits import (
+    RECONNECT_REPLICAS,
+    due_reconnects,
+    limit_restorations,
+    may_block_hosts,
+)
 from services.recovery.reason_events import NotRecovered
 
 __all__ = ["LeaderHandover"]
@@ -145,6 +151,7 @@ class LeaderHandover:
             urgent = (*urgent, *((replica.key, "absent") for replica in absent))
             can_wait.update((replica.key, "absent") for replica in absent)  # handled only once
         urgent = (*urgent, *_healing_needs(cluster, topology, inventory.policy.analysis))
+        can_wait.update(need for need in urgent if need[1] == "returned")
         reported_at, reported = self._urgent.get(cluster.name, (0.0, ()))
         if urgent != reported:
             self._urgent_since[cluster.name] = now
@@ -194,18 +201,23 @@ def _healing_needs(
     """Yield the servers and conditions that `services.healing.self_healing` must handle."""
     if policy.returns_replicas:
         yield from ((lost.key, "lost") for lost in stranded_replicas(cluster, topology.instances_of(cluster)))
-    master = topology.instances.get(cluster.master_key)
+    master, members = topology.instances.get(cluster.master_key), tuple(topology.instances_of(cluster))
     durability = policy.durability(cluster.name, cluster.alias)
+    yield from ((step.instance, step.kind.value) for step in limit_restorations(members))
+    if durability.is_managed or cluster.is_fragment:
+        yield from ((server.key, "returned") for server in members if may_block_hosts(server))
     if master is None or cluster.is_fragment:
         return
-    if master.is_downtimed and is_master_again(master, topology.instances_of(cluster)):
+    if master.is_downtimed and is_master_again(master, members):
         yield master.key, "restored"
     repairs = policy.recover_non_writeable_master and master.read_only
     if not (durability.is_managed or master.durability != NO_RECORD or repairs):
         return
     if is_pending_writable(master):
         yield master.key, "restarted"
-    servers = (*topology.instances_of(cluster), *stray_members(cluster, topology))
+    servers = (*members, *stray_members(cluster, topology))
+    if due_reconnects(master, servers, durability):
+        yield master.key, RECONNECT_REPLICAS
     yield from (
         (master.key, plan.name) for plan in due_plans(master, servers, durability, repairs_read_only=repairs)
     )

@@ -9,10 +9,12 @@ from functools import lru_cache
 from services.model.advice import NO_ADVICE, Advice
 from services.model.instance import Instance
 from services.model.master_settings import MASTER_SETTINGS, Effect, Setting, SettingValues, is_any_closed
+from services.model.plurals import name_list
 from services.model.versions import Version
 
 __all__ = [
     "Mismatch",
+    "blocked_hosts_advice",
     "closed_advice",
     "closed_warning",
     "drawbacks",
@@ -100,10 +102,25 @@ def closed_warning(server: Instance) -> str:
     return why and f"{server.key} {why}"
 
 
+def blocked_hosts_advice(server: Instance) -> Advice:
+    """Name the hosts that the server refuses with error 1129, without its own name."""
+    if not server.blocked_hosts:
+        return NO_ADVICE
+    flush = (
+        "FLUSH LOCAL HOSTS" if server.is_mariadb else "SET GLOBAL host_cache_size = @@global.host_cache_size"
+    )
+    return Advice(
+        f"blocks the clients on {name_list(server.blocked_hosts)} after failed handshakes (error 1129)",
+        f"run {flush} there to clear its host cache, and raise max_connect_errors",
+    )
+
+
 def drawbacks(server: Instance, master: Instance) -> Iterator[str]:
     """Describe how the server is weaker than the master, or different. Each text begins with a verb."""
     if server.unverified_tables:
         yield f"may have other rows in non-transactional tables since its crash ({server.unverified_tables})"
+    if blocked := blocked_hosts_advice(server):
+        yield f"{blocked.cause}: {blocked.fix}"
     if weaker := mismatches(Effect.WEAKER, server, master):
         facts = ", ".join(map(str, weaker))
         yield f"protects commits less than {master.key}: {facts} ({_fix(server, weaker)})"

@@ -198,6 +198,7 @@ def _sort_key(
         not candidate.can_apply_relay_log,
         bool(others) and not followers and not candidate.by_position,
         _is_out_of_service(instance),
+        bool(instance.blocked_hosts),
         promotion_rule_rank(instance),
         bool(option.missing),
         bool(candidate.errant),

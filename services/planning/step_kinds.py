@@ -151,6 +151,10 @@ class StepKind(str, Enum):
     RECORD_DURABILITY = "record-durability", DurabilityOptions, _REPLICATION, Undo.NOTHING
     AWAIT_REPLICAS = "await-replicas", AwaitOptions, _REPLICATION, Undo.NOTHING
     CONFIRM_BLOCKED = "confirm-blocked", BlockedOptions, _REPLICATION, Undo.NOTHING
+    RECONNECT_RECEIVER = "reconnect-receiver", NoOptions, _REPLICATION, Undo.NOTHING
+    WIDEN_THREAD_POOL = "widen-thread-pool", NoOptions, (Ability.KILL,), Undo.NOTHING
+    RESTORE_LIMITS = "restore-limits", NoOptions, (Ability.KILL,), Undo.NOTHING
+    CLEAR_HOST_CACHE = "clear-host-cache", NoOptions, (Ability.RELOAD,), Undo.NOTHING
 
     # Rollbacks: each restores one aspect of the state that was journalled before the change
     RESTORE_WRITES = "restore-writes", NoOptions, _REPLICATION, Undo.NOTHING

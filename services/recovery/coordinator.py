@@ -28,6 +28,7 @@ from services.model.records.recoveries import MASTER_RECOVERY, OPERATION, Analys
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.watched_backend import backend_warning
 from services.mysql.session import LeaderLease
+from services.policies.polling import login
 from services.recovery.cluster_ids import ClusterIds
 from services.recovery.failover.failover_change import FailoverContext, resume_failover
 from services.recovery.failover.failovers import Failovers
@@ -75,7 +76,7 @@ class Coordinator:
     ) -> None:
         """If ``member_views`` is given, a majority of the raft members must agree that a master is dead."""
         self._member_views = member_views or FailureQuorum.single_node(settings)
-        self._store = store
+        self._store, self._settings = store, settings
         self._lease = lease
         runner = self.runner = ChangeRunner(store, settings, observer, node, clients)
         self._preconditions = Preconditions(settings)
@@ -83,8 +84,10 @@ class Coordinator:
         self._detections = Detections(store, runner.hooks, settings, node)
         self._cluster_ids = ClusterIds(store, settings, observer.identified, runner.states)
         self._dump_threads = StaleDumpThreads(settings, runner.locks, observer.event)
-        self._ready = PreparedSessions(settings)
-        self._witnesses = Witnesses(store, settings, lease, observer.event, runner.states)
+        self._ready = PreparedSessions(settings, runner.standby)
+        self._witnesses = Witnesses(
+            store, settings, lease, observer.event, runner.states, restarts=runner.restarts
+        )
         self._silent = SilentMasters(
             SilenceContext(store, settings, observer, runner.states, self._witnesses)
         )
@@ -297,14 +300,15 @@ class Coordinator:
         self.runner.observer.event("disable-recoveries", message, key, failure.cluster_name)
         await self._preconditions.synchronise(registrations)
 
-    async def stand_by(self, keys: Collection[InstanceKey]) -> None:
-        """Keep standby connections to these replicas while this node is allowed to recover their masters."""
+    async def stand_by(self, keys: Collection[InstanceKey], failing: Collection[InstanceKey] = ()) -> None:
+        """Keep standby connections while this node may recover masters. See `StandbyConnections.keep`."""
         may_recover = (
             self._lease() is not None
             and self._preconditions.recoveries_enabled
             and not self.runner.observes_only
         )
-        await self._ready.stand_by(keys if may_recover else ())
+        keys, failing = (keys, failing) if may_recover else ((), ())
+        await self.runner.standby.keep(keys, login(self._settings()), failing)
 
     async def synchronise(self) -> None:
         """Reload the recovery switches from the store. Called periodically. Raises StoreError."""

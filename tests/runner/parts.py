@@ -53,6 +53,7 @@ PARTS = {
         Part("rebuild", _files("integration/healing", *_REBUILD)),
         Part("durability", _files("integration/healing", *_DURABILITY)),
         Part("healing", _folders("integration/healing")),
+        Part("brief-faults", _folders("integration/brief_faults")),
         Part("rewind", _folders("integration/rewind")),
         Part(
             "operations", _folders("integration/operations", "integration/repairs", "integration/topologies")

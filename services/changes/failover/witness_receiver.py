@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from enum import Enum
 
@@ -67,27 +68,36 @@ def stop_seconds(replica: Instance) -> int:
     return _KILL_SECONDS if replica.is_mariadb and replica.semi_sync_replica_status else 0
 
 
-async def set_net_timeout(session: FencedSession, seconds: int) -> None:
-    await session.act(f"SET GLOBAL {session.dialect.net_timeout} = {seconds:d}", step="witness")
+async def set_net_timeout(session: FencedSession, seconds: int, *, step: str = "witness") -> None:
+    await session.act(f"SET GLOBAL {session.dialect.net_timeout} = {seconds:d}", step=step)
 
 
-async def reconnect(session: FencedSession, net_timeout: int, *, is_urgent: bool = False) -> None:
+async def reconnect(
+    session: FencedSession,
+    net_timeout: int,
+    *,
+    is_urgent: bool = False,
+    step: str = "witness",
+    before_start: Callable[[], Awaitable[object]] | None = None,
+) -> None:
     """Restart the IO thread with a network timeout of ``net_timeout`` seconds, so that it reconnects."""
-    await set_net_timeout(session, net_timeout)
+    await set_net_timeout(session, net_timeout, step=step)
     dialect = session.dialect
     restore = ""
     if dialect.mariadb:
         with contextlib.suppress(StatementError):  # without the privilege, the STOP only takes longer
             (row,) = await session.read(f"SELECT @@global.{_KILL_TIMEOUT} AS seconds")
-            await session.act(f"SET GLOBAL {_KILL_TIMEOUT} = {_KILL_SECONDS}", step="witness")
+            await session.act(f"SET GLOBAL {_KILL_TIMEOUT} = {_KILL_SECONDS}", step=step)
             restore = f"SET GLOBAL {_KILL_TIMEOUT} = {int(row['seconds'])}"
             if is_urgent:
                 await _kill_receiver(session)
-    await session.act(dialect.stop_receiver, step="witness", timeout=_STOP_SECONDS)
+    await session.act(dialect.stop_receiver, step=step, timeout=_STOP_SECONDS)
     if restore:  # sent separately, because the STOP can outlast the raft lease on which its guard is based
-        await session.act(restore, step="witness")
+        await session.act(restore, step=step)
     if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
-        await session.act(dialect.start_receiver, step="witness", timeout=_STOP_SECONDS)
+        if before_start is not None:
+            await before_start()
+        await session.act(dialect.start_receiver, step=step, timeout=_STOP_SECONDS)
 
 
 def note_attempt(key: InstanceKey, ends_by: float) -> float:

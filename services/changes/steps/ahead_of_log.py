@@ -28,7 +28,7 @@ from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["reconnect_if_ahead"]
+__all__ = ["is_ahead", "reconnect_if_ahead"]
 
 
 async def reconnect_if_ahead(step: Step, env: Environment) -> bool:
@@ -42,9 +42,7 @@ async def reconnect_if_ahead(step: Step, env: Environment) -> bool:
         return False  # nothing can be released through it, but a statement on the master may still help
     if channel is None or source_of(channel, env) != step.source or not channel["Source_Log_File"]:
         return False
-    master = await env.sessions.on(step.source)
-    is_ahead = _is_ahead_of_mariadb if master.dialect.mariadb else _is_ahead_of_mysql
-    if not await is_ahead(channel, master):
+    if not await is_ahead(channel, await env.sessions.on(step.source)):
         return False
     why = f"its position {read_position(channel)} is not in the binary log of {step.source}"
     before = env.state.before
@@ -56,6 +54,10 @@ async def reconnect_if_ahead(step: Step, env: Environment) -> bool:
     remark(f"{step.instance} reconnects, because {why}")
     await restart_receiver(step, env)
     return True
+
+
+async def is_ahead(channel: Row, master: FencedSession) -> bool:
+    return await (_is_ahead_of_mariadb if master.dialect.mariadb else _is_ahead_of_mysql)(channel, master)
 
 
 async def _is_ahead_of_mysql(channel: Row, master: FencedSession) -> bool:

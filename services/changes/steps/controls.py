@@ -11,8 +11,9 @@ from services.changes.steps.actions import implements
 from services.changes.steps.blocked_replicas import check_no_waiting_stop
 from services.changes.steps.channel_settings import UNREADABLE_CHANNEL
 from services.changes.steps.client_sessions import kill_waiting_writers
+from services.changes.steps.connection_room import leave_reserved_connection
 from services.changes.steps.fencing import fence
-from services.changes.steps.reconnects import expecting_reconnect
+from services.changes.steps.reconnects import expecting_reconnect, retry_at_full_source
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -132,6 +133,7 @@ async def _wait_running(
     while not _are_running(channel := await channel_of(session), threads):
         if time.monotonic() > deadline:
             raise _not_running(step, channel)
+        await retry_at_full_source(step, env, session, channel)
         await asyncio.sleep(backoff.next())
 
 
@@ -186,6 +188,8 @@ async def restart_applier(step: Step, env: Environment) -> None:
 async def make_read_only(step: Step, env: Environment) -> None:
     session, options = await env.sessions.on(step.instance), step.options_as(ReadOnlyOptions)
     if options.fences:
+        if env.is_managed:  # a fence needs a second session
+            await leave_reserved_connection(step, env, session)
         await fence(session, step=str(step.number))
     elif options.all_accounts or session.dialect.read_only_levels:
         await session.set_read_only(step=str(step.number))

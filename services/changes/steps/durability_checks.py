@@ -9,9 +9,9 @@ from contextlib import suppress
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.connection_room import commit_counters
 from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.source_names import source_of
-from services.changes.steps.waiting_commits import commit_counters
 from services.model.coordinates import BinlogCoordinates, IncomparableCoordinatesError
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.log_prefix import LogPrefix

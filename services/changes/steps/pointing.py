@@ -22,6 +22,7 @@ from services.changes.steps.channel_settings import (
 from services.changes.steps.draining import wait_executed
 from services.changes.steps.gap_check import check_past_gap, unlogged_on_source
 from services.changes.steps.public_key import public_key_options, report_key_request, retry_with_public_key
+from services.changes.steps.reconnects import retry_at_full_source
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
@@ -34,7 +35,7 @@ from services.changes.steps.relay_logs import (
     retrieved_by,
 )
 from services.changes.steps.source_names import configured_source, source_endpoint
-from services.model.channel import OFFLINE_ERRNOS
+from services.model.channel import OFFLINE_ERRNOS, is_transient_error
 from services.model.coordinates import BinlogCoordinates
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
@@ -174,6 +175,17 @@ async def wait_receiving(step: Step, env: Environment, session: FencedSession) -
         if is_locked_out and step.kind is StepKind.REPOINT:  # it has no other source, and keeps retrying
             remark(f"it connects once offline_mode is OFF on {step.source}")
             return
+        if _is_left_to_policy(step, env, channel, is_late=now > deadline):
+            remark(f"it has not connected to {step.source} yet, and is retried while commits wait: {why}")
+            return
         if (state == "No" and int(channel["Last_IO_Errno"])) or is_locked_out or now > deadline:
             raise StepFailedError(step, f"it cannot replicate from {step.source}: {why or 'no error given'}")
+        await retry_at_full_source(step, env, session, channel)
         await asyncio.sleep(backoff.next())
+
+
+def _is_left_to_policy(step: Step, env: Environment, channel: Row, *, is_late: bool) -> bool:
+    """Return whether a failover can end although a brief fault keeps this replica from the successor."""
+    errno = int(channel["Last_IO_Errno"])
+    is_retrying = channel["Replica_IO_Running"] == "Connecting" and is_transient_error(errno)
+    return env.is_managed and step.kind is StepKind.REPOINT and is_retrying and (is_late or bool(errno))

@@ -1,16 +1,22 @@
-"""Records a replica that does not reconnect after its IO thread was restarted."""
+"""Handles a replica that does not connect after a step has started its IO thread."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.connection_room import make_room
+from services.changes.steps.source_names import source_of
+from services.model.channel import TOO_MANY_CONNECTIONS
 from services.model.instance import Instance, ThreadState
+from services.mysql.connection import Row
+from services.mysql.errors import MySQLError
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["expecting_reconnect"]
+__all__ = ["expecting_reconnect", "retry_at_full_source"]
 
 
 @asynccontextmanager
@@ -32,3 +38,18 @@ async def expecting_reconnect(step: Step, env: Environment) -> AsyncIterator[Non
 
 def _is_retrying(replica: Instance) -> bool:
     return replica.receiver_state is ThreadState.OTHER and bool(replica.last_io_errno)
+
+
+async def retry_at_full_source(
+    step: Step, env: Environment, replica: FencedSession, channel: Row | None
+) -> None:
+    """Under a durability policy, make room for an IO thread that a full source refused, and restart it."""
+    if not env.is_managed or channel is None or channel["Replica_IO_Running"] != "Connecting":
+        return
+    is_discarded = replica.dialect.mariadb and channel["Replica_SQL_Running"] != "Yes"
+    if int(channel["Last_IO_Errno"]) != TOO_MANY_CONNECTIONS or is_discarded:
+        return
+    await replica.act(replica.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
+    with suppress(MySQLError):  # the thread must be started in any case
+        await make_room(step, env, await env.sessions.on(source_of(channel, env)))
+    await replica.act(replica.dialect.start_receiver, step=str(step.number), timeout=env.timing.stop)

@@ -20,7 +20,7 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.ahead_of_log import reconnect_if_ahead
 from services.changes.steps.channel_changes import resume_gtid, use_position
-from services.changes.steps.client_sessions import WAITING_COMMITS
+from services.changes.steps.connection_room import are_commits_stuck, leave_reserved_connection
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.reconnects import expecting_reconnect
 from services.changes.steps.relay_logs import channel_of
@@ -32,16 +32,9 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads
 
-__all__ = ["commit_counters"]
-
-_STUCK_SECONDS = 0.2
 _APPLY_SECONDS = 2.0
 _DUMP_START_SECONDS = 1.5
 """A MySQL replica looks connected while the master is still ending its previous dump thread."""
-_COUNTERS = (
-    WAITING_COMMITS,
-    r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_yes\_tx'",
-)
 
 
 @implements(StepKind.RELEASE_WRITES)
@@ -51,7 +44,7 @@ async def release_writes(step: Step, env: Environment) -> None:
     if step.number in env.state.decided:  # interrupted while it replicated by position
         await resume_gtid(on_replica, env)
     master = await env.sessions.on(step.instance)
-    if await master.is_read_only() or not await _is_stuck(env, master):
+    if await master.is_read_only() or not await are_commits_stuck(master):
         return
     if step.source != NO_KEY and await reconnect_if_ahead(on_replica, env):
         return
@@ -64,6 +57,8 @@ async def release_writes(step: Step, env: Environment) -> None:
             await resume_gtid(on_replica, env)
         await _wait_reconnected(on_replica, env)
     else:
+        if not await leave_reserved_connection(step, env, master):  # the statement waits for a replica too
+            raise StepFailedError(step, "it is full, and max_connections cannot be raised any further")
         what = "QUERY CACHE" if master.dialect.mariadb else "OPTIMIZER_COSTS"
         await master.act(f"FLUSH {what}", step=str(step.number))
 
@@ -112,26 +107,6 @@ async def _check_applier(step: Step, env: Environment, replica: FencedSession) -
 
 def _position(file: object, offset: int) -> tuple[int, int]:
     return BinlogCoordinates(str(file), 0).file_number or 0, int(offset)
-
-
-async def commit_counters(master: FencedSession) -> tuple[int, int]:
-    """Return the number of sessions waiting for an acknowledgement, and of acknowledged commits."""
-    waiting, acknowledged = (
-        sum(int(row["Value"]) for row in rows) for rows in await master.read_all(*_COUNTERS)
-    )
-    return waiting, acknowledged
-
-
-async def _is_stuck(env: Environment, master: FencedSession) -> bool:
-    deadline, first = time.monotonic() + _STUCK_SECONDS, None
-    while True:
-        waiting, acknowledged = await commit_counters(master)
-        first = acknowledged if first is None else first
-        if acknowledged != first or not waiting:
-            return False
-        if time.monotonic() > deadline:
-            return True
-        await asyncio.sleep(10 * env.timing.poll)
 
 
 async def _can_reconnect(step: Step, env: Environment) -> bool:

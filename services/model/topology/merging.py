@@ -49,6 +49,7 @@ _REGISTERED = (
     "unreceived_seconds",
     "is_half_rewound",
     "has_failed_reconnect",
+    "raised_limits",
     "is_retired",
     "is_unrouted",
     "needs_accept_loss",
@@ -102,6 +103,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
     """
     known = known or Instance(key=seen.key)
     began = now - seen.age_seconds
+    returned_at = began if _has_returned(known, seen) else known.returned_at
     if seen.instance is None:
         return with_fields(
             known,
@@ -111,6 +113,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
                 "last_check_errno": seen.errno,
                 "last_check_partial_success": seen.partial_success,
                 "commit_wait": seen.commit_wait,
+                "returned_at": returned_at,
                 "checked_at": max(began, known.checked_at),
                 "contact_at": known.contact_at
                 or (0.0 if seen.silent_seconds is None else now - seen.silent_seconds),
@@ -131,6 +134,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             "last_check_errno": 0,
             "last_check_partial_success": True,
             "commit_wait": seen.commit_wait,
+            "returned_at": returned_at,
             "is_refusing_connections": bool(known.seen_at)
             and fresh.refused_connections > known.refused_connections,
             "is_unlisted_new": bool(known.seen_at and fresh.unlisted_replicas)
@@ -146,6 +150,13 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             **_detachment_fields(known, fresh, began),
         },
     )
+
+
+def _has_returned(known: Instance, seen: Observation) -> bool:
+    """Return whether a hang has ended. For a node that has just started, only a blocked host suggests one."""
+    if known.last_check_outcome is CheckOutcome.UNKNOWN:
+        return seen.instance is not None and bool(seen.instance.blocked_hosts)
+    return known.last_check_outcome.is_timeout and seen.outcome.has_replied
 
 
 def _detachment_fields(known: Instance, fresh: Instance, began: float) -> dict[str, Any]:

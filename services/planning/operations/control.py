@@ -18,6 +18,13 @@ from services.planning.operations import (
 )
 from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Plan, Refusal, Step, in_sequence
+from services.planning.semi_sync.policy_situation import has_other_writer
+from services.planning.semi_sync.waiting_commits import (
+    RECONNECT_REPLICAS,
+    is_reachable_while_waiting,
+    reconnect_steps,
+    replicas_to_reconnect,
+)
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, ReadOnlyOptions
 from services.planning.writable_steps import writable_step
@@ -44,13 +51,17 @@ class Control:
     """The preconditions that are known to hold when ``why_not`` returns an empty string."""
     notes: Callable[[Subject], tuple[str, ...]] = _no_notes
     warning: Callable[[Subject], str] = _no_objection
+    ends_waits: bool = False
+    """Whether it is meant for a master whose waiting commits can keep its polls from succeeding."""
 
 
 def plan_control(name: str, subject: Subject) -> Plan | Refusal:
     """Plan a single-server operation. ``name`` must be a key of CONTROLS."""
     control, instance = CONTROLS[name], subject.instance
-    unblocks = name == "disable-semi-sync-master" and instance.may_be_waiting_for_ack
-    reason = "" if unblocks else _why_unreachable(instance) or control.why_not(subject)
+    unblocks = control.ends_waits and (
+        instance.may_be_waiting_for_ack or is_reachable_while_waiting(instance)
+    )
+    reason = ("" if unblocks else _why_unreachable(instance)) or control.why_not(subject)
     if reason:
         return Refusal.because(f"{instance.key}: {reason}")
     steps = in_sequence(control.steps(subject))
@@ -71,6 +82,25 @@ def _why_unreachable(instance: Instance) -> str:
         return ""
     words = instance.last_check_outcome.orchestrator_error_text
     return f"it is unreachable{f' ({words})' if words else ''}: {instance.last_check_error}"
+
+
+def _why_not_reconnect(subject: Subject) -> str:
+    master = subject.instance
+    if master.key in subject.policy.deposed or has_other_writer(master, subject.cluster):
+        return "it has been replaced or another server is writable, so its commits must not be released"
+    if not master.semi_sync_master_enabled:
+        return "source-side semi-sync is disabled, so no commit waits: use restart-replica on a replica"
+    if not replicas_to_reconnect(master, subject.cluster):
+        return (
+            "no semi-sync replica can be reconnected: each is unreachable, stopped, in maintenance, refused "
+            "by its source or without a stored login, as `orchestray show` explains"
+        )
+    return ""
+
+
+def _reconnect_steps(subject: Subject) -> tuple[Step, ...]:
+    replicas = replicas_to_reconnect(subject.instance, subject.cluster)
+    return reconnect_steps(subject.instance, replicas, is_automatic=False)
 
 
 def _read_only_steps(subject: Subject) -> tuple[Step, ...]:
@@ -168,7 +198,14 @@ CONTROLS: Mapping[str, Control] = {
         "Enable source-side semi-sync", _no_objection, _replication.semi_sync_source_on
     ),
     "disable-semi-sync-master": Control(
-        "Disable source-side semi-sync", _no_objection, _replication.semi_sync_source_off
+        "Disable source-side semi-sync", _no_objection, _replication.semi_sync_source_off, ends_waits=True
+    ),
+    RECONNECT_REPLICAS: Control(
+        "Reconnect the replicas for which the commits of a master wait",
+        _why_not_reconnect,
+        _reconnect_steps,
+        ("a semi-sync replica is retrying its connection, or may have lost it unnoticed",),
+        ends_waits=True,
     ),
     "enable-semi-sync-replica": Control(
         "Enable replica-side semi-sync", _no_objection, _replication.set_semi_sync_replica

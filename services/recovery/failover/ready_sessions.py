@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from services.changes.cluster_view import ClusterView
@@ -43,15 +43,12 @@ class _Prepared:
 class PreparedSessions:
     """Holds the pre-opened sessions of each cluster. Runs on the leader's event loop."""
 
-    def __init__(self, settings: Callable[[], Settings]) -> None:
+    def __init__(self, settings: Callable[[], Settings], standby: StandbyConnections) -> None:
         self._settings = settings
         self._ready: dict[str, _Prepared] = {}
         self._done: set[InstanceKey] = set()
         self._closing = TaskSet()
-        self._standby = StandbyConnections()
-
-    async def stand_by(self, keys: Collection[InstanceKey]) -> None:
-        await self._standby.keep(keys, login(self._settings()))
+        self._standby = standby
 
     def open_if_suspect(self, view: ClusterView, lease: LeaderLease) -> None:
         """Start opening sessions in the background when the cluster's master first becomes suspect."""
@@ -107,7 +104,6 @@ class PreparedSessions:
         self._closing.start(ready.sessions.close())
 
     async def stop(self) -> None:
-        self._standby.close()
         for cluster_id in list(self._ready):
             self._drop(cluster_id)
         if self._closing:

@@ -88,11 +88,12 @@ class SilentMasters:
             await asyncio.sleep(0.02)
 
     def without_witness_restarts(self, replicas: Iterable[Instance]) -> tuple[Instance, ...]:
-        """Return the replicas, correcting IO threads that appear stopped only due to a witness restart."""
+        """Return the replicas, correcting IO threads that appear stopped only due to our own restart."""
         restarted = {key for silence in self._silences.values() for key in silence.restarted}
         return tuple(
             replace(replica, receiver_state=ThreadState.OTHER)
-            if replica.key in restarted and replica.receiver_state is ThreadState.STOPPED
+            if (replica.key in restarted or replica.key in self._context.witnesses.restarts)
+            and replica.receiver_state is ThreadState.STOPPED
             else replica
             for replica in replicas
         )

@@ -70,27 +70,21 @@ def test_a_copy_that_a_pause_would_block_is_refused_with_the_way_to_end_it(serve
         run_command(cluster, "rebuild", "-i", old.key, "--confirm", "--wait")
 
 
+@pytest.mark.parametrize("has_errant", [False, True])
 @pytest.mark.parametrize(
-    ("flavour", "options", "timeout", "expected"),
+    ("flavour", "options"),
     [
-        pytest.param("mysqld", {"max-connections": "40"}, 1, "LockedSemiSyncMaster", id="mysql connections"),
-        pytest.param(
-            "mariadbd", {"max-connections": "40"}, 1, "none that is committing", id="mariadb connections"
-        ),
-        pytest.param(
-            "mariadbd", {"thread-handling": "pool-of-threads"}, 120, "Writes blocked", id="mariadb threads"
-        ),
+        pytest.param("mysqld", {"max-connections": "40"}, id="mysql connections"),
+        pytest.param("mariadbd", {"max-connections": "40"}, id="mariadb connections"),
+        pytest.param("mariadbd", {"thread-handling": "pool-of-threads"}, id="mariadb threads"),
     ],
 )
-def test_a_master_filled_by_waiting_commits_loses_nothing_if_its_process_is_killed(
-    request, flavour, options, timeout, expected
+def test_the_old_master_rejoins_a_successor_that_waiting_commits_have_filled(
+    request, flavour, options, has_errant
 ):
     binary = request.getfixturevalue(flavour)
     with pair_after_failover(
-        binary, has_errant=False, options=options, clients=20, timeout=timeout
+        binary, has_errant=has_errant, options=options, clients=20, timeout=1
     ) as cluster:
-        old, new = cluster.servers
-        cluster.until(lambda: expected in show(cluster))
-        new.kill()
-        new.start()
-        run_command(cluster, "rejoin", "-i", old.key)
+        assert cluster.writers.are_blocked_for(12)
+        cluster.reload(RejoinPolicy="rebuild")

@@ -52,6 +52,8 @@ class WalkSteps(Steps):
             StepKind.CHECK_TAKEOVER: self._catch_up,
             StepKind.FOLLOW: self._follow,
             StepKind.SWITCH: self._switch,
+            StepKind.RECONNECT_RECEIVER: self._reconnect_receiver,
+            StepKind.CLEAR_HOST_CACHE: self._only_connect,
         }
 
     def with_actions(self, more: Mapping[StepKind, Action]) -> dict[StepKind, Action]:
@@ -118,6 +120,12 @@ class WalkSteps(Steps):
             step.options.needs_waiting_commits and not master.waiting
         ):
             raise StepFailedError(step, "its commits are being acknowledged")
+
+    async def _reconnect_receiver(self, step: Step, env: Environment) -> None:
+        master, replica = await self.reach(step.source), await self.reach(step.instance)
+        is_connected = replica in self.servers.connected_to(master)
+        if replica.source is master and replica.receiver is not ThreadState.STOPPED and not is_connected:
+            await self._restart_receiver(step, env)
 
     async def _semi_sync_source_on(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).semi_sync = self.servers.configured_semi_sync or lossless(1)

@@ -66,7 +66,7 @@ REFUSED_COMMANDS = {
     "reattach-replica": "-i {leaf}", "reattach-replica-master-host": "-i {leaf}", "skip-query": "-i {leaf}",
     "gtid-errant-reset-master": "-i {leaf}", "gtid-errant-inject-empty": "-i {leaf}",
     "purge-binary-logs": "-i {leaf} -n none.000001",
-    "last-pseudo-gtid": "-i {leaf}",
+    "last-pseudo-gtid": "-i {leaf}", "reconnect-replicas": "-i {leaf}",
 }  # fmt: skip
 """The options of each command that is refused, with a reason, on a healthy topology."""
 

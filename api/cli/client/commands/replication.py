@@ -74,6 +74,7 @@ _CONTROL = (
     _action("reconcile-memory-tables", "Reconcile the errant GTIDs that only emptied MEMORY tables"),
     _action("enable-semi-sync-master", "Enable semi-sync on the source side"),
     _action("disable-semi-sync-master", "Disable semi-sync on the source side"),
+    _action("reconnect-replicas", "Reconnect the replicas for which the commits of a master wait"),
     _action("enable-semi-sync-replica", "Enable semi-sync on the replica side"),
     _action("disable-semi-sync-replica", "Disable semi-sync on the replica side"),
     _action("set-read-only", "Set an instance read-only"),

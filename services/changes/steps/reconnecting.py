@@ -1,0 +1,118 @@
+"""Reconnects a replica for which commits wait, and removes what keeps it out of its master."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+from services.changes.environment import Environment
+from services.changes.failover.witness_receiver import reconnect, watch
+from services.changes.journal.recovery_record import remark
+from services.changes.step_errors import StepFailedError
+from services.changes.steps.actions import implements
+from services.changes.steps.ahead_of_log import is_ahead
+from services.changes.steps.blocked_replicas import check_no_waiting_stop
+from services.changes.steps.connection_room import are_commits_stuck, leave_reserved_connection, make_room
+from services.changes.steps.host_cache import flush_hosts
+from services.changes.steps.receiver_traffic import OBSERVE_SECONDS, is_silent
+from services.changes.steps.relay_logs import (
+    channel_and_executed,
+    channel_of,
+    parse_set,
+    replicates_by_gtid,
+    retrieved_by,
+)
+from services.changes.steps.source_names import source_of
+from services.model.channel import HOST_BLOCKED, LOGIN_ERRNOS, TOO_MANY_CONNECTIONS, is_transient_error
+from services.model.quoted_statements import without_passwords
+from services.mysql.connection import Row
+from services.mysql.session import FencedSession
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
+
+_CONNECT_SECONDS = 1.0
+_ATTEMPTS = 4
+
+
+@implements(StepKind.RECONNECT_RECEIVER)
+async def reconnect_receiver(step: Step, env: Environment) -> None:
+    """Restart an IO thread that waits for its next attempt, or receives nothing."""
+    master, replica = await env.sessions.on(step.source), await env.sessions.on(step.instance)
+    if not env.sessions.is_on_spare(step.source):
+        await leave_reserved_connection(step, env, master)
+    if why := await _why_leave_alone(step, env, master, replica):
+        remark(f"not restarted: {why}")
+        return
+    await check_no_waiting_stop(step, replica)
+    channel: Row = {}
+    for _ in range(_ATTEMPTS):
+        # Room is made only for a replica that has just been refused, because clients take what it does not.
+        errno = int(channel.get("Last_IO_Errno") or 0)
+        if errno == HOST_BLOCKED:
+            await flush_hosts(step, env, master)
+        room = partial(make_room, step, env, master) if errno == TOO_MANY_CONNECTIONS else None
+        async with env.cluster.restarting_receiver(replica) as net_timeout:
+            await reconnect(replica, net_timeout, step=str(step.number), before_start=room)
+        await watch(replica, _CONNECT_SECONDS, was_restarted=True)
+        channel = await channel_of(replica) or {}
+        if channel.get("Replica_IO_Running") in ("Yes", "Preparing"):
+            env.state.reconnected.add(step.instance)
+            return
+        if int(channel.get("Last_IO_Errno") or 0) not in (TOO_MANY_CONNECTIONS, HOST_BLOCKED):
+            break
+    if int(channel.get("Last_IO_Errno") or 0) in LOGIN_ERRNOS:
+        await env.cluster.record_failed_reconnect(step.instance)
+    why = without_passwords(str(channel.get("Last_IO_Error") or "its attempt has not been answered yet"))
+    raise StepFailedError(step, f"it cannot connect to {step.source}: {why}")
+
+
+async def _why_leave_alone(
+    step: Step, env: Environment, master: FencedSession, replica: FencedSession
+) -> str:
+    """Observe the IO thread, and return why it needs no restart, or "". Raise if a restart would do harm."""
+    first = await channel_of(replica) or {}
+    if why := await _why_working(first, master, replica):
+        return why
+    channel, executed = await channel_and_executed(replica)
+    if channel is None or source_of(channel, env) != step.source or channel["Replica_IO_Running"] == "No":
+        return "it was stopped or moved"
+    if channel["Replica_IO_Running"] == "Yes" and first.get("Replica_IO_Running") != "Yes":
+        return "it has connected"
+    if not is_transient_error(int(channel["Last_IO_Errno"])):
+        raise StepFailedError(step, f"it is refused: {without_passwords(str(channel['Last_IO_Error']))}")
+    if not replicates_by_gtid(replica, channel):
+        if channel["Source_Log_File"] and await is_ahead(channel, master):
+            raise StepFailedError(step, "it is ahead of the master's binary log, as after RESET MASTER")
+    elif (
+        replica.dialect.mariadb
+        and channel["Replica_SQL_Running"] != "Yes"
+        and parse_set(replica, retrieved_by(channel)) - executed
+    ):
+        raise StepFailedError(step, "its SQL thread is stopped, so a restart would discard its relay log")
+    return ""
+
+
+async def _why_working(channel: Row, master: FencedSession, replica: FencedSession) -> str:
+    state = channel.get("Replica_IO_Running", "No")
+    if state == "Yes":
+        if not await is_silent(replica, master):
+            return "it is receiving"
+        return "" if await are_commits_stuck(master) else "no commit waits"
+    is_logging_in = state != "No" and not int(channel["Last_IO_Errno"]) and await _has_slow_login(master)
+    return "the master may still be checking its login" if is_logging_in else ""
+
+
+async def _has_slow_login(master: FencedSession) -> bool:
+    """Return whether a login outlasts the observation, as one does while the master looks up a host name.
+
+    A restart would keep it from ever finishing, and would count towards ``max_connect_errors``.
+    """
+
+    async def logins() -> set[int]:
+        rows = await master.read("SHOW PROCESSLIST")
+        return {int(row["Id"]) for row in rows if row["User"] == "unauthenticated user"}
+
+    if not (pending := await logins()):
+        return False
+    await asyncio.sleep(OBSERVE_SECONDS)
+    return bool(pending & await logins())

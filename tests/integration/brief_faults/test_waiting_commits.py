@@ -1,0 +1,224 @@
+"""Commits wait because replicas cannot reach a master that is up, while clients give up and reconnect."""
+
+import re
+import threading
+import time
+from contextlib import ExitStack
+
+import pymysql
+import pytest
+
+from services.host.ports import free_port
+from services.mysql.dialect import modern_columns
+from tests.support.changes.dba_actions import run_command
+from tests.support.changes.firewalled import cut_off, dump_threads, firewalled_cluster, throttle
+from tests.support.changes.healing import Writers
+from tests.support.mysql.servers import connect
+from tests.support.nodes.node import orchestray
+
+pytestmark = pytest.mark.long
+
+RESUME_SECONDS = 10  # even with the margin for a busy machine, less than a replica's own minute
+
+
+def start_crowd(cluster, **settings):
+    master = cluster.start_node(**settings).wait_settled()
+    cluster.write(count=20, timeout=1)
+    return master
+
+
+def is_full(master, cluster):
+    try:
+        connect(master, cluster.topology.accounts.application).close()
+    except pymysql.OperationalError as error:
+        return error.args[0] == 1040
+    return False
+
+
+def channel(replica):
+    return modern_columns(replica.query(replica.flavour.to_dialect("SHOW REPLICA STATUS"))[0])
+
+
+def show(cluster):
+    return orchestray("show", str(cluster.servers[0].key), "-U", cluster.node.url).stdout
+
+
+def assert_resumes(cluster, master, max_connections="40"):
+    cluster.wait_for_write(RESUME_SECONDS)
+    cluster.until(lambda: master.variable("max_connections") == max_connections)
+    cluster.until(lambda: not cluster.client("tags", "-i", master.key).stdout.strip())
+    cluster.writers.stop()
+    for replica in cluster.servers[1:]:  # one for which no commit waits keeps its own interval
+        replica.execute(
+            *map(replica.flavour.to_dialect, ("STOP REPLICA IO_THREAD", "START REPLICA IO_THREAD"))
+        )
+    assert cluster.master() is master
+    cluster.assert_no_data_loss()
+
+
+@pytest.mark.parametrize("how", ["reset", "drop", "drop replies"])
+def test_replicas_get_into_a_full_master_once_the_fault_ends(server_binary, how):
+    with firewalled_cluster(server_binary) as cluster:
+        master = start_crowd(cluster)
+        with cut_off(master, how):
+            cluster.until(lambda: is_full(master, cluster))
+            assert cluster.writers.are_blocked_for(14)  # longer than a poll's timeout
+            assert int(cluster.until(lambda: master.variable("max_connections"))) <= 41
+        assert_resumes(cluster, master)
+        log = cluster.node.log_text
+        assert log.count("is retried every few seconds") == 2, log
+        assert "restored max_connections" in log
+
+
+def test_a_new_leader_gets_into_a_full_master(server_binary):
+    with firewalled_cluster(server_binary) as cluster:
+        master = start_crowd(cluster, DetectClusterAliasQuery="SELECT 'shop'")
+        with cluster.node_down(), cut_off(master):
+            cluster.until(lambda: is_full(master, cluster))
+        assert_resumes(cluster, master)
+
+
+@pytest.mark.parametrize(("set_by_hand", "expected"), [(None, "40"), (300, "300")])
+def test_a_new_leader_restores_the_limit_unless_a_person_has_changed_it(mariadbd, set_by_hand, expected):
+    with firewalled_cluster(mariadbd) as cluster:
+        master = start_crowd(cluster)
+        with cut_off(master):
+            cluster.until(lambda: is_full(master, cluster))
+        cluster.wait_for_write(RESUME_SECONDS)
+        assert "set max_connections from 4" in cluster.node.log_text
+        with cluster.node_down():
+            if set_by_hand:
+                master.execute(f"SET GLOBAL max_connections = {set_by_hand}")
+        assert_resumes(cluster, master, expected)
+
+
+def test_the_leader_keeps_a_way_in_that_a_privileged_application_cannot_take(server_binary):
+    with firewalled_cluster(server_binary) as cluster:
+        master, account = cluster.servers[0], cluster.topology.accounts.application
+        privilege = "CONNECTION ADMIN" if cluster.is_mariadb else "CONNECTION_ADMIN"
+        master.execute(f"GRANT {privilege} ON *.* TO {account.user}")
+        start_crowd(cluster)
+        with cut_off(master):
+            cluster.until(lambda: is_full(master, cluster))
+            assert cluster.writers.are_blocked_for(12)
+        cluster.wait_for_write(RESUME_SECONDS)
+        cluster.until(lambda: master.variable("max_connections") == "40")
+        with cluster.node_down(), cut_off(master):
+            cluster.until(lambda: cluster.writers.are_blocked_for(2) and is_full(master, cluster))
+        cluster.until(
+            lambda: re.search(r"reserved\s+for\s+administrators.*no\s+admin\s+port", show(cluster), re.S)
+        )
+
+
+@pytest.mark.parametrize("has_admin_port", [True, False])
+def test_replicas_get_into_a_thread_pool(mariadbd, has_admin_port):
+    with firewalled_cluster(mariadbd, 1, thread_handling="pool-of-threads", thread_pool_size="2") as cluster:
+        master = cluster.servers[0]
+        if has_admin_port:
+            master.options |= {"extra-port": str(free_port()), "thread-pool-max-threads": "12"}
+            master.write_configuration()
+            master.restart()
+            master.execute("SET GLOBAL read_only = 0")
+            cluster.servers[1].execute("STOP SLAVE", "START SLAVE")
+        limits = [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")]
+        start_crowd(cluster)
+        with cut_off(master):
+            time.sleep(1)
+            assert cluster.writers.are_blocked_for(12)
+        assert_resumes(cluster, master)
+        assert [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")] == limits
+
+
+def test_replicas_that_restart_get_into_a_full_master(server_binary):
+    """They start without semi-sync, so they connect several times before they release a commit."""
+    with firewalled_cluster(server_binary) as cluster:
+        master = start_crowd(cluster)
+        for replica in cluster.servers[1:]:
+            replica.kill()
+        cluster.until(lambda: is_full(master, cluster))
+        for replica in cluster.servers[1:]:
+            replica.start()
+        assert_resumes(cluster, master)
+
+
+def test_a_replica_that_cannot_reach_the_successor_at_first_is_kept(server_binary):
+    with firewalled_cluster(server_binary) as cluster, ExitStack() as fault:
+        old, *replicas = cluster.servers
+        start_crowd(cluster)
+        for replica in replicas:
+            fault.enter_context(cut_off(replica))
+        old.kill()
+        new = cluster.master()
+        cluster.until(lambda: is_full(new, cluster))
+        cluster.until(lambda: cluster.node.api("audit-recovery")[0]["RecoveryEndTimestamp"])
+        fault.close()
+        cluster.wait_for_write(RESUME_SECONDS)
+        assert not cluster.node.api("audit-recovery")[0]["LostReplicas"]
+        cluster.until(lambda: new.variable("max_connections") == "40")
+        cluster.assert_no_data_loss()
+
+
+def test_the_printed_command_does_the_same_without_a_policy(server_binary):
+    with firewalled_cluster(server_binary) as cluster:
+        master = start_crowd(cluster)
+        cluster.reload(DurabilityPolicy="unmanaged")
+        with cut_off(master):
+            cluster.until(lambda: is_full(master, cluster))
+            assert cluster.client("reconnect-replicas", "-i", master.key).returncode
+        assert cluster.writers.are_blocked_for(12)
+        first = re.search(r"orchestray\s+-c\s+(\S+)\s+-i\s+([\d.:]+)", shown := show(cluster))
+        assert first and first[1] == "reconnect-replicas", shown
+        run_command(cluster, first[1], "-i", first[2])
+        assert_resumes(cluster, master)
+
+
+def test_stopped_threads_refused_passwords_and_pauses_are_left_alone(server_binary):
+    with firewalled_cluster(server_binary) as cluster:
+        master, stopped, refused = cluster.servers
+        start_crowd(cluster)
+        cluster.writers.stop()
+        user = cluster.topology.accounts.replication.user
+        master.execute(f"ALTER USER {user} IDENTIFIED BY 'changed'")
+        cluster.synchronise()
+        run_command(cluster, "disable-global-recoveries")
+        with cut_off(master):
+            cluster.writers = Writers(
+                [master], cluster.topology.accounts.application, 2, pause=0.1, timeout=25
+            )
+            cluster.until(lambda: all(channel(peer)["Last_IO_Errno"] == 2003 for peer in (stopped, refused)))
+        stopped.execute(stopped.flavour.to_dialect("STOP REPLICA IO_THREAD"))
+        assert cluster.writers.are_blocked_for(5)
+        assert channel(refused)["Last_IO_Errno"] == 2003
+        run_command(cluster, "enable-global-recoveries")
+        cluster.until(lambda: channel(refused)["Last_IO_Errno"] == 1045)
+        attempts = master.status("Aborted_connects")
+        assert cluster.writers.are_blocked_for(8)
+        assert master.status("Aborted_connects") == attempts
+        assert channel(stopped)["Replica_IO_Running"] == "No"
+        cluster.writers.stop()
+
+
+@pytest.mark.parametrize("has_readers", [False, True])
+def test_a_replica_that_needs_a_minute_for_one_event_gets_it(server_binary, has_readers):
+    with firewalled_cluster(server_binary, 1, max_allowed_packet="64M") as cluster:
+        master, replica = cluster.servers
+        master.execute("CREATE TABLE app.large (id INT PRIMARY KEY, payload LONGBLOB)")
+        cluster.start_node().wait_settled()
+        threads, done = dump_threads(master), threading.Event()
+        throttle(master, "2mbit")
+
+        def read():
+            with connect(replica, cluster.topology.accounts.application) as link:
+                while has_readers and not done.wait(0.0005):
+                    link.query("DO 1")
+
+        reader = threading.Thread(target=read)
+        reader.start()
+        began = time.monotonic()
+        try:
+            master.execute("INSERT INTO app.large VALUES (1, REPEAT('x', 15000000))", timeout_seconds=120)
+        finally:
+            done.set()
+            reader.join()
+        assert dump_threads(master) == threads, cluster.diagnostics()
+        assert time.monotonic() - began > 55
