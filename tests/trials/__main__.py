@@ -20,6 +20,8 @@ from pydantic import TypeAdapter
 
 from services.sandbox.errors import SandboxError
 from tests.trials.ailments import with_ailments
+from tests.trials.brief.judge import timing_summary
+from tests.trials.brief.scenario import BriefScenario, brief_scenario_of
 from tests.trials.managed import as_managed
 from tests.trials.operations import with_operation
 from tests.trials.readiness_trial import with_mistake
@@ -34,7 +36,7 @@ from tests.trials.walks.tiers import PROMISED_TIERS, tier_of
 from tests.trials.walks.walk import Walk
 
 _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
-Trial = Scenario | Walk | TopologyWalk
+Trial = Scenario | Walk | TopologyWalk | BriefScenario
 
 
 def main() -> int:
@@ -62,6 +64,8 @@ def main() -> int:
     for outcome in Outcome:
         if totals[outcome] or outcome in (Outcome.VIOLATION, Outcome.SETUP_ERROR):
             print(f"{totals[outcome]:5} {outcome.value}")
+    for line in timing_summary(verdicts.values()):
+        print(line)
     if any(verdicts[scenario.name].violations and _is_promised(scenario) for scenario in scenarios):
         return _VIOLATION
     return _SETUP_ERROR if totals[Outcome.SETUP_ERROR] else 0
@@ -83,12 +87,16 @@ def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[s
         )
         if args.topologies:
             rig.prepare_topologies()
+        elif args.brief:
+            rig.prepare_brief_trials(cleanup, scenarios)
         elif not args.walk:
             if any(map(needs_keyring, scenarios)):
                 rig.prepare_keyrings(cleanup)
             rig.start_shared_node(cleanup, scenarios)
+        if rig.node:
             cleanup.callback(lambda: (logs / "node.log").write_text(rig.node.log_text))
         run = rig.topology_walk if args.topologies else rig.walk if args.walk else rig.run
+        run = rig.brief_trial if args.brief else run
         pool = ThreadPoolExecutor(args.jobs)
         cleanup.callback(pool.shutdown, cancel_futures=True)
         running = {
@@ -104,12 +112,13 @@ def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[s
 
 def _report(args: argparse.Namespace, scenario: Trial, verdict: TrialVerdict, logs: Path) -> str:
     if verdict.passed:
-        return f"ok    {scenario.name}: {verdict.outcome.value} ({scenario})"
+        return f"ok    {scenario.name}: {verdict.resumption or verdict.outcome.value} ({scenario})"
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if args.operations else []
     replay += ["--plain"] if args.plain else []
     replay += ["--walk", "--tiers", *map(str, args.tiers)] if args.walk else []
     replay += ["--topologies"] if args.topologies else []
+    replay += ["--brief"] if args.brief else []
     replay += ["--readiness"] if args.readiness else []
     replay += ["--managed"] if args.managed else []
     replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(args, name))]
@@ -133,6 +142,7 @@ def _arguments() -> argparse.Namespace:
         "--managed", action="store_true", help="under a DurabilityPolicy: lift the fault, and expect healing"
     )
     mode("--readiness", action="store_true", help="break an account first: `show` must predict the failover")
+    mode("--brief", action="store_true", help="a fault that ends, under a crowd: writes must resume in 10 s")
     add("--tiers", type=int, nargs="+", choices=(1, 2, 3), default=PROMISED_TIERS, help="of walks (1 2)")
     add("--plain", action="store_true", help="without the drawn server settings, reader and ailments")
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
@@ -145,8 +155,9 @@ def _arguments() -> argparse.Namespace:
     add("--set", type=_setting, action="append", default=[], metavar="KEY=JSON", help="a setting of the node")
     args = parser.parse_args()
     kind = TopologyWalk if args.topologies else Walk if args.walk else Scenario
+    kind = BriefScenario if args.brief else kind
     if args.plain and kind is not Scenario:
-        parser.error("--plain does not apply to walks")
+        parser.error("--plain does not apply to walks or brief trials")
     try:
         args.trials = [scenario for word in args.trials for scenario in _scenarios(word, kind, args)]
     except argparse.ArgumentTypeError as error:
@@ -172,6 +183,8 @@ def _scenarios(word: str, kind: type[Trial], args: argparse.Namespace) -> list[T
 
 
 def _draw(seed: int, args: argparse.Namespace) -> Trial:
+    if args.brief:
+        return brief_scenario_of(seed)
     if args.walk:
         return walk_of(seed, args.tiers)
     if args.topologies:

@@ -30,13 +30,17 @@ _PORT = 3306
 _REPLY_SECONDS = 300  # longer than a trial: a client must notice a late acknowledgement
 NO_TIMEOUT = 2**32 - 1
 _DEFAULT_TIMEOUT = 10_000
-_SMALL_MYSQL = {
+SMALL_MYSQL = {
     "loose-innodb-redo-log-capacity": "32M",
     "loose-innodb-doublewrite-pages": "4",  # SIGKILL can tear a page, so the buffer must stay on
     "innodb-use-native-aio": "OFF",
     "loose-innodb-log-writer-threads": "OFF",
     "innodb-buffer-pool-size": "32M",
 }
+
+
+def namespace_of(host: Host) -> Namespace:
+    return Namespace(Path(host.command_prefix[-1]).name, host.address)
 
 
 class Cluster:
@@ -68,7 +72,8 @@ class Cluster:
 
     def start(self, cleanup: ExitStack) -> None:
         for name in self.scenario.names:
-            host = self.hosts[name] = self.add_host(name, cleanup)
+            self.hosts[name] = self.add_host(name, cleanup)
+            host = self._server_host(name)
             server = TrialServer(self._mysqld, self.folder / name, self._options(name), die_with_parent=True)
             server.use(on_host(host, self.program))
             server.host, server.port = host.address, _PORT
@@ -95,9 +100,13 @@ class Cluster:
         cleanup.callback(self._network.remove_host, host.name)
         return host
 
+    def _server_host(self, name: str) -> Host:
+        """Return the host as the server's process sees it."""
+        return self.hosts[name]
+
     def connect(self, name: str, account: Account, origin: Host) -> pymysql.Connection:
         """Connect to a server over TCP from the host ``origin``."""
-        with Namespace(Path(origin.command_prefix[-1]).name, origin.address).inside():
+        with namespace_of(origin).inside():
             stream = socket.create_connection((self[name].host, _PORT), _REPLY_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection = pymysql.connect(
@@ -124,7 +133,7 @@ class Cluster:
             "performance-schema": int(scenario.performance_schema),
         }
         if not self.is_mariadb:
-            settings |= {**_SMALL_MYSQL, "rpl-semi-sync-source-wait-for-replica-count": scenario.wait_count}
+            settings |= {**SMALL_MYSQL, "rpl-semi-sync-source-wait-for-replica-count": scenario.wait_count}
         return {
             **self.flavour.semi_sync,
             **(self.flavour.healing_settings if self.can_be_rebuilt else {}),

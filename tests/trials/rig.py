@@ -15,12 +15,15 @@ from pathlib import Path
 from services.sandbox.accounts import Accounts
 from services.sandbox.flavours import MARIADB
 from services.sandbox.kinds import find_server_binary
-from tests.chaos.network import networked
+from tests.chaos.network import Host, networked
 from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import copy_hook
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
 from tests.trials import managed
+from tests.trials.brief import site as brief_site
+from tests.trials.brief.scenario import BriefScenario
+from tests.trials.brief.trial import BriefTrial
 from tests.trials.cluster import SETUP_SECONDS, Cluster
 from tests.trials.console import Console, give_cpu_share
 from tests.trials.managed_trial import ManagedTrial
@@ -83,6 +86,7 @@ class Rig:
             os.environ["PYTHONPATH"] = str(checkout.resolve())
         self._settings = settings_of(self._accounts.orchestray, HTTPAuthPassword=password) | _SETTINGS
         self._overrides = settings
+        self.node: ChaosNode | None = None
 
     def start_shared_node(self, cleanup: ExitStack, scenarios: Sequence[Scenario]) -> None:
         """Start the node that all trials share. A walk has a node of its own."""
@@ -90,7 +94,10 @@ class Rig:
         own = managed.settings(copy_hook(self._folder, "t*/*")) if is_managed else {}
         if any(scenario.is_routed for scenario in scenarios):
             own["PostMasterFailoverProcesses"] = [route_hook(self._folder)]
-        self.node = self._new_node(NODE, {**own, "DetectInstanceAliasQuery": LABEL_QUERY})
+        self.node = self._new_node(self._network.host(NODE), {**own, "DetectInstanceAliasQuery": LABEL_QUERY})
+        self._start_shared_node(cleanup)
+
+    def _start_shared_node(self, cleanup: ExitStack) -> None:
         cleanup.callback(self.node.destroy)
         self.node.start()
         wait_until(lambda: self.node.leads, SETUP_SECONDS, lambda: self.node.log_text)
@@ -100,16 +107,16 @@ class Rig:
         folder = cleanup.enter_context(tempfile.TemporaryDirectory())  # /dev/shm may forbid programs
         self._with_keyrings = with_local_keyrings(self._programs["mysql"], Path(folder))
 
-    def _new_node(self, name: str, settings: Mapping[str, object]) -> ChaosNode:
-        (self._folder / name).mkdir()
+    def _new_node(self, host: Host, settings: Mapping[str, object]) -> ChaosNode:
+        (self._folder / host.name).mkdir()
         all_settings = {**self._settings, **settings, **self._overrides}
-        return ChaosNode(name, self._network.host(name), self._folder / name, all_settings)
+        return ChaosNode(host.name, host, self._folder / host.name, all_settings)
 
     def walk(self, walk: Walk, logs: Path, *, keep: bool) -> TrialVerdict:
         folder, walk_log = self._folder / f"w{next(self._numbers)}", WalkLog()
         folder.mkdir()
         site = Site(walk, self._programs[walk.flavour], self._accounts, self._network, folder, walk_log.note)
-        node = self._new_node(site.node_host, node_settings(site))
+        node = self._new_node(self._network.host(site.node_host), node_settings(site))
         try:
             return WalkTrial(site, node, walk_log).run(self._starting, logs, keep=keep)
         finally:
@@ -123,6 +130,30 @@ class Rig:
         return run_topology_walk(
             walk, self._programs[walk.flavour], self._names, self._starting, logs, keep=keep
         )
+
+    def prepare_brief_trials(self, cleanup: ExitStack, scenarios: Sequence[BriefScenario]) -> None:
+        self._names = HostNames(self._folder)
+        if not all(scenario.restarts_node for scenario in scenarios):
+            self.node = self._new_brief_node(NODE)
+            self._start_shared_node(cleanup)
+
+    def _new_brief_node(self, name: str) -> ChaosNode:
+        host = self._network.host(name)
+        return self._new_node(host, brief_site.node_settings(self._folder, host))
+
+    def brief_trial(self, scenario: BriefScenario, logs: Path, *, keep: bool) -> TrialVerdict:
+        """Run a brief trial. It has a node of its own only if it restarts the node."""
+        folder, program = self._folder / f"b{next(self._numbers)}", self._programs[scenario.flavour]
+        folder.mkdir()
+        site = brief_site.BriefSite(scenario, program, self._accounts, self._network, folder, self._names)
+        with ExitStack() as cleanup:
+            node = self.node
+            if scenario.restarts_node:
+                node = self._new_brief_node(f"{NODE}-{folder.name}")
+                cleanup.callback(shutil.rmtree, node.folder, ignore_errors=True)
+                cleanup.callback(self._network.remove_host, node.name)
+                cleanup.callback(node.destroy)
+            return BriefTrial(site, node).run(self._starting, logs, keep=keep)
 
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> TrialVerdict:
         folder = self._folder / f"t{next(self._numbers)}"

@@ -13,6 +13,7 @@ import pytest
 from pydantic import TypeAdapter
 
 from tests.support.hosts.namespaces import why_no_namespaces
+from tests.trials.brief.scenario import BriefScenario
 from tests.trials.scenario import Scenario
 from tests.trials.verdict import TrialVerdict
 from tests.trials.walks.walk import Walk
@@ -21,7 +22,9 @@ ROOT = Path(__file__).parents[2]
 _RUN_SECONDS = 860  # within the timeout of a test
 
 
-def run_trials(scenarios: Iterable[Scenario | Walk], folder: Path, *options: str) -> dict[str, TrialVerdict]:
+def run_trials(
+    scenarios: Iterable[Scenario | Walk | BriefScenario], folder: Path, *options: str
+) -> dict[str, TrialVerdict]:
     """Run the trials and return their verdicts by name. ``options`` are those of ``scripts/trials``."""
     if reason := why_no_namespaces():
         pytest.skip(reason)

@@ -31,8 +31,25 @@ class Outcome(str, Enum):
     COMMANDED = "walks ended protected after the commands that findings named"
     READY = "were OK, and failed over without a command"
     REMEDIED = "were not OK until their remedy, and then failed over"
+    RESUMED = "resumed writes in time"
+    LISTED_LIMIT = "met a listed limit, whose command worked"
     VIOLATION = "violations"
     SETUP_ERROR = "set-up errors"
+
+
+@dataclass(frozen=True, slots=True)
+class Resumption:
+    """The time from the end of a brief fault to lasting writes."""
+
+    seconds: float
+    excused_seconds: float
+    """The additional time spent applying a backlog or copying data."""
+    was_stopped: bool
+    """No client was committing when the fault ended."""
+
+    def __str__(self) -> str:
+        excused = f", plus {self.excused_seconds:.1f} s for a backlog or a copy"
+        return f"writes after {self.seconds:.1f} s" + excused * (self.excused_seconds > 0.05)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +57,7 @@ class TrialVerdict:
     outcome: Outcome
     why: str
     violations: tuple[Violation, ...] = ()
+    resumption: Resumption | None = None
 
     @property
     def passed(self) -> bool:
