@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import pymysql
 
@@ -38,6 +39,17 @@ _STOCK_MYSQL = {
     "performance-schema-events-waits-history-long-size": "100",
 }
 _OWN_NAME_AND_HOSTS = 'hostname "$1" && mount --bind "$2" /etc/hosts && shift 2 && exec "$@"'
+
+
+class Progress(NamedTuple):
+    """A replica's positions in the binary log of its source."""
+
+    applied: tuple[str, int]
+    received: tuple[str, int]
+
+    def is_in_backlog_of(self, earlier: Progress) -> bool:
+        """Return whether the SQL thread has advanced, but not yet applied what the replica had earlier."""
+        return earlier.applied < self.applied < earlier.received
 
 
 def node_settings(folder: Path, node: Host) -> dict[str, object]:
@@ -158,8 +170,8 @@ class BriefSite(Cluster):
                 states[name] = self.state(name)
         return states
 
-    def applier_position(self, name: str) -> tuple[str, int] | None:
-        """Return the SQL thread's position if it runs and has a backlog."""
+    def progress(self, name: str) -> Progress | None:
+        """Return a replica's positions if its SQL thread runs."""
         status = {
             key.replace("Master", "Source").replace("Slave", "Replica"): value
             for row in self[name].query(self.dialect("SHOW REPLICA STATUS"), timeout_seconds=1)
@@ -168,7 +180,7 @@ class BriefSite(Cluster):
         if status.get("Replica_SQL_Running") != "Yes":
             return None
         applied = status["Relay_Source_Log_File"], status["Exec_Source_Log_Pos"]
-        return None if applied == (status["Source_Log_File"], status["Read_Source_Log_Pos"]) else applied
+        return Progress(applied, (status["Source_Log_File"], status["Read_Source_Log_Pos"]))
 
     def is_receiving_copy(self, name: str) -> bool:
         """Return whether a copy is in progress. The restart that completes a clone is part of it."""

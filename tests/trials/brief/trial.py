@@ -32,7 +32,7 @@ from tests.trials.brief.judge import (
     resumed_at,
     unhealed,
 )
-from tests.trials.brief.site import UNREACHABLE, BriefSite
+from tests.trials.brief.site import UNREACHABLE, BriefSite, Progress
 from tests.trials.clients import Clients
 from tests.trials.cluster import SETUP_SECONDS, namespace_of
 from tests.trials.console import Console, named_command
@@ -58,7 +58,7 @@ class BriefTrial:
         self._evidence = BriefEvidence(scenario=site.brief)
         self._crowd: Crowd | None = None
         self._proxy: HAProxyProcess | None = None
-        self._positions: dict[str, tuple[str, int] | None] = {}
+        self._positions: dict[str, Progress] = {}
         self._original_limits: dict[str, int] = {}
         self._timeline: list[str] = []
 
@@ -167,10 +167,10 @@ class BriefTrial:
         site, earlier, self._positions = self._site, self._positions, {}
         for name in filter(site.has_room, site.running()):
             with suppress(*UNREACHABLE):
-                self._positions[name] = site.applier_position(name)
+                if progress := site.progress(name):
+                    self._positions[name] = progress
         return any(map(site.is_receiving_copy, site.servers)) or any(
-            position and earlier.get(name) not in (None, position)
-            for name, position in self._positions.items()
+            self._positions[name].is_in_backlog_of(earlier[name]) for name in self._positions.keys() & earlier
         )
 
     def _await_steady_writes(self) -> bool:
