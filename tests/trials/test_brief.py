@@ -1,0 +1,63 @@
+"""Hand-written brief trials: after a fault under a crowd of clients, writes must resume within 10 s."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.support.backends.haproxy import why_no_haproxy
+from tests.trials.brief.scenario import BriefFault, BriefScenario, Kind
+from tests.trials.running import run_trials
+from tests.trials.scenario import MASTER, NODE
+from tests.trials.verdict import Outcome
+
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.usefixtures("mariadbd")]
+
+REPLICAS = ("a", "b")
+scenario = partial(BriefScenario, flavour="mysql")
+
+THREE_SECOND_RESET = scenario(name="reset", faults=(BriefFault(Kind.RESET, REPLICAS, 3, (MASTER,)),))
+LONGER_CASES = (
+    scenario(name="dropped-packets", faults=(BriefFault(Kind.DROP, REPLICAS, 30, (MASTER,)),)),
+    scenario(
+        name="full-master", faults=(BriefFault(Kind.NAME, REPLICAS, 6, (MASTER,)),), rate=200, route="haproxy"
+    ),
+    scenario(
+        name="node-restarts-while-the-master-is-full",
+        faults=(BriefFault(Kind.RESET, REPLICAS, 8, (MASTER,)), BriefFault(Kind.CRASH, (NODE,), 1, at=4)),
+        rate=200,
+    ),
+    scenario(
+        name="successor-fills",
+        faults=(BriefFault(Kind.RESET, REPLICAS, 10, REPLICAS), BriefFault(Kind.CRASH, (MASTER,), None)),
+        rate=200,
+    ),
+    scenario(
+        name="pair-with-block", replicas=("a",), faults=(BriefFault(Kind.CRASH, (MASTER,), 8),), rate=200
+    ),
+)
+
+
+def _assert_writes_resume_on_both_flavours(case: BriefScenario, folder: Path) -> None:
+    cases = [replace(case, name=flavour, flavour=flavour) for flavour in ("mysql", "mariadb")]
+
+    verdicts = run_trials(cases, folder, "--brief")
+
+    assert {
+        name: verdict for name, verdict in verdicts.items() if verdict.outcome is not Outcome.RESUMED
+    } == {}
+
+
+@pytest.mark.essential
+def test_writes_resume_after_the_replicas_were_reset_for_three_seconds(tmp_path: Path) -> None:
+    _assert_writes_resume_on_both_flavours(THREE_SECOND_RESET, tmp_path)
+
+
+@pytest.mark.parametrize("case", LONGER_CASES, ids=lambda case: case.name)
+def test_writes_resume_after_a_brief_fault(case: BriefScenario, tmp_path: Path) -> None:
+    if case.route == "haproxy" and (reason := why_no_haproxy()):
+        pytest.skip(reason)
+    _assert_writes_resume_on_both_flavours(case, tmp_path)
