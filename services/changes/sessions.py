@@ -107,6 +107,7 @@ class Sessions:
             if (connection := self._spare.take(key, self._login)) is not None:
                 return connection
             if key in self._known and (port := AdminPort.of(self._known[key])) is not None:
+                self._kept.pop(key, None)
                 with suppress(ConnectError):
                     return await port.connect(self._login)
         raise refusal
@@ -132,11 +133,15 @@ class Sessions:
 
     async def on_busy_server(self, server: Instance) -> FencedSession:
         """Return a session on a server whose thread pool may be full, if necessary at its admin port."""
-        if self.get_if_ready(server.key) is not None or AdminPort.of(server) is None:
-            return await self.on(server.key)
-        self.register_failed_master(server)
         self.retry_failed(server.key)
-        return await self.reconnect(server.key, or_admin_port=True)
+        if self.get_if_ready(server.key) is None and (port := AdminPort.of(server)) is not None:
+            with suppress(ConnectError):
+                connection, timeout = await port.connect(self._login), self._timing.statement
+                self._open[server.key] = await FencedSession.on(
+                    connection, self._login, self._lease, timeout=timeout
+                )
+                self._kept.pop(server.key, None)  # that port admits few connections
+        return await self.on(server.key)
 
     def get_if_ready(self, key: InstanceKey) -> FencedSession | None:
         """Return a server's session if it is open and no STOP is pending on it, otherwise None."""
@@ -217,7 +222,7 @@ class Sessions:
                 session.abort()
 
     async def _end(self, session: FencedSession) -> None:
-        if self._spare is None or session.key not in self._kept or session.uses_admin_port:
+        if self._spare is None or session.key not in self._kept:
             await session.close()
         else:
             await self._spare.put_back(await session.release(), is_new=not self._kept[session.key])

@@ -69,7 +69,7 @@ _EVENTS = (
 )
 _BLOCKED_HOSTS = (
     "SELECT IP AS address FROM performance_schema.host_cache "
-    "WHERE SUM_CONNECT_ERRORS >= @@global.max_connect_errors ORDER BY IP LIMIT 20"
+    "WHERE HOST_VALIDATED = 'YES' AND SUM_CONNECT_ERRORS >= @@global.max_connect_errors ORDER BY IP LIMIT 20"
 )
 _WITH_READERS = (
     f" OR Variable_name IN {READER_COUNTS[:2]} OR (Variable_name = '{READER_COUNTS[2]}' "

@@ -95,7 +95,7 @@ async def _why_leave_alone(
 async def _why_working(channel: Row, master: FencedSession, replica: FencedSession) -> str:
     state = channel.get("Replica_IO_Running", "No")
     if state == "Yes":
-        if not await is_silent(replica, master):
+        if not await is_silent(replica):
             return "it is receiving"
         return "" if await are_commits_stuck(master) else "no commit waits"
     is_logging_in = state != "No" and not int(channel["Last_IO_Errno"]) and await _has_slow_login(master)

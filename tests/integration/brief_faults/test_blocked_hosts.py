@@ -1,10 +1,13 @@
 """The connections that clients give up while a server hangs make it block their host with error 1129."""
 
+import shutil
 import socket
+from types import SimpleNamespace
 
 import pymysql
 import pytest
 
+from tests.chaos.hosted import on_host
 from tests.support.changes.firewalled import firewalled_cluster
 from tests.support.nodes.node import orchestray
 
@@ -12,6 +15,15 @@ pytestmark = pytest.mark.long
 
 PROXY = "127.0.0.9"
 HOST_CACHE = {"skip_name_resolve": "OFF", "performance_schema": "ON", "max_connect_errors": "20"}
+
+
+@pytest.fixture
+def binary(server_binary, tmp_path):
+    """A server blocks only a host whose name it could look up."""
+    (tmp_path / "hosts").write_text(f"127.0.0.1 localhost\n{PROXY} proxy.test\n")
+    mount = 'mount --bind "$0" /etc/hosts && exec "$@"'
+    prefix = shutil.which("unshare"), "--mount", "sh", "-c", mount, str(tmp_path / "hosts")
+    return on_host(SimpleNamespace(command_prefix=prefix), server_binary)
 
 
 def abandon_connections(server):
@@ -37,9 +49,9 @@ def is_blocked(server, cluster):
 
 
 @pytest.mark.parametrize("node_address", ["127.0.0.1", PROXY])
-def test_a_master_that_returns_from_a_hang_accepts_the_proxy(server_binary, node_address):
+def test_a_master_that_returns_from_a_hang_accepts_the_proxy(binary, node_address):
     with firewalled_cluster(
-        server_binary, source_address=node_address, max_connections="151", **HOST_CACHE
+        binary, source_address=node_address, max_connections="151", **HOST_CACHE
     ) as cluster:
         old = cluster.start_node().wait_settled()
         cluster.until(lambda: sum(row["User"] == "orchestray" for row in old.query("SHOW PROCESSLIST")) > 1)
@@ -52,12 +64,14 @@ def test_a_master_that_returns_from_a_hang_accepts_the_proxy(server_binary, node
         assert not is_blocked(old, cluster)
 
 
-def test_a_blocked_host_is_reported_and_its_server_is_not_preferred(server_binary):
-    with firewalled_cluster(server_binary, **HOST_CACHE) as cluster:
+def test_a_blocked_host_is_reported_and_its_server_is_not_preferred(binary):
+    with firewalled_cluster(binary, **HOST_CACHE) as cluster:
         master, blocking, other = cluster.servers[0], *sorted(cluster.servers[1:], key=lambda peer: peer.key)
         master.execute("GRANT SELECT ON performance_schema.* TO orchestray")
         abandon_connections(blocking)
-        cluster.until(lambda: is_blocked(blocking, cluster))
+        # A login that came before the last error was counted would reset the count.
+        cluster.until(lambda: int(blocking.status("Aborted_connects")) >= 30)
+        assert is_blocked(blocking, cluster)
         cluster.start_node(DurabilityPolicy="unmanaged")
 
         def show():

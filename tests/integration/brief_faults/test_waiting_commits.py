@@ -8,12 +8,12 @@ from contextlib import ExitStack
 import pymysql
 import pytest
 
-from services.host.ports import free_port
 from services.mysql.dialect import modern_columns
 from tests.support.changes.dba_actions import run_command
 from tests.support.changes.firewalled import cut_off, dump_threads, firewalled_cluster, throttle
 from tests.support.changes.healing import Writers
 from tests.support.mysql.servers import connect
+from tests.support.mysql.thread_pool import add_admin_port
 from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
@@ -83,12 +83,12 @@ def test_a_new_leader_restores_the_limit_unless_a_person_has_changed_it(mariadbd
     with firewalled_cluster(mariadbd) as cluster:
         master = start_crowd(cluster)
         with cut_off(master):
-            cluster.until(lambda: is_full(master, cluster))
-        cluster.wait_for_write(RESUME_SECONDS)
-        assert "set max_connections from 4" in cluster.node.log_text
-        with cluster.node_down():
-            if set_by_hand:
-                master.execute(f"SET GLOBAL max_connections = {set_by_hand}")
+            with cluster.node_down():
+                cluster.until(lambda: cluster.writers.are_blocked_for(2) and is_full(master, cluster))
+            cluster.node.wait_for_log("set max_connections from 40")
+            with cluster.node_down():
+                if set_by_hand:
+                    cluster.until(lambda: not master.execute(f"SET GLOBAL max_connections = {set_by_hand}"))
         assert_resumes(cluster, master, expected)
 
 
@@ -110,16 +110,17 @@ def test_the_leader_keeps_a_way_in_that_a_privileged_application_cannot_take(ser
         )
 
 
-@pytest.mark.parametrize("has_admin_port", [True, False])
-def test_replicas_get_into_a_thread_pool(mariadbd, has_admin_port):
-    with firewalled_cluster(mariadbd, 1, thread_handling="pool-of-threads", thread_pool_size="2") as cluster:
+@pytest.mark.parametrize("max_threads", ["65536", "12"])
+def test_replicas_get_into_a_thread_pool(mariadbd, max_threads):
+    with firewalled_cluster(mariadbd, 1) as cluster:
         master = cluster.servers[0]
-        if has_admin_port:
-            master.options |= {"extra-port": str(free_port()), "thread-pool-max-threads": "12"}
-            master.write_configuration()
-            master.restart()
-            master.execute("SET GLOBAL read_only = 0")
-            cluster.servers[1].execute("STOP SLAVE", "START SLAVE")
+        pool = {
+            "thread-handling": "pool-of-threads",
+            "thread-pool-size": "2",
+            "thread-pool-max-threads": max_threads,
+        }
+        add_admin_port(cluster.topology, pool)
+        master.execute("SET GLOBAL read_only = 0")
         limits = [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")]
         start_crowd(cluster)
         with cut_off(master):

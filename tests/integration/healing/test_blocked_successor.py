@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.changes.dba_actions import commit, is_writable, run_command
 from tests.support.changes.healing import Writers, self_healing_cluster
+from tests.support.mysql.thread_pool import admin_port_options
 from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
@@ -16,6 +17,10 @@ pytestmark = pytest.mark.long
 def pair_after_failover(binary, *, has_errant=True, options=None, clients=3, timeout=120):
     with self_healing_cluster(binary, 1, options=options or {}) as cluster:
         old, new = cluster.servers
+        if "thread-handling" in (options or {}):
+            new.options |= admin_port_options(new)
+            new.write_configuration()
+            new.restart()
         cluster.start_node(RejoinPolicy="none").wait_settled()
         if has_errant:
             cluster.write(count=clients, timeout=timeout)
