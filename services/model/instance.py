@@ -505,5 +505,7 @@ class Observation(Value, frozen=True, kw_only=True):
     """The fields that detection queries returned in this poll. The other fields keep their values."""
     silent_seconds: float | None = None
     """The time since the last sign of life, if the check failed and there was such a sign."""
+    is_shut_down: bool = False
+    """Whether the server has announced a shutdown since its last successful poll."""
     is_awaited: bool = False
     """Whether the check was explicitly requested, so that a caller may be waiting for the result."""

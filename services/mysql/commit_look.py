@@ -1,8 +1,7 @@
 """Checks for stuck commits on a master that appears to have stopped writing.
 
-A growing binary log shows that a master is writing. The process list is sampled only while the log position
-stays the same or a poll is overdue. A master that is merely idle has no committing sessions, and is sampled
-at increasing intervals.
+The process list is sampled only while a master commits nothing, or a poll is overdue. A master that is merely
+idle has no committing sessions, and is sampled at increasing intervals.
 """
 
 from __future__ import annotations
@@ -24,6 +23,7 @@ from services.model.commit_wait import (
 )
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
+from services.mysql.column_values import named_values
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import UNCONVERTIBLE_TEXT, MySQLError, StatementError
@@ -32,7 +32,7 @@ from services.mysql.lock_holders import find_lock_holder
 __all__ = ["CommitSampler", "is_writable_master"]
 
 _PAUSE_SECONDS = (4.0, 60.0)
-_LOCKED_SECONDS, _SAMPLE_SECONDS = 2.5, 0.1
+_FIRST_PAUSE_SECONDS, _SAMPLE_SECONDS, _LOCKED_SECONDS = 0.001, 0.1, 2.5
 _COUNTERS = (
     "SHOW GLOBAL STATUS WHERE Variable_name IN "
     "('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_yes_tx')"
@@ -52,27 +52,35 @@ class CommitSampler:
         self._has_queue = False  # whether other commits were queued behind one that waited for a replica
         self._watch = StuckCommitDetector()
         self._last_position: BinlogCoordinates | None = None
+        self._last_executed = ""
         self._not_before = 0.0
         self._backoff = Backoff(*_PAUSE_SECONDS)
 
     def is_stuck_for(self, seconds: float) -> bool:
         return self.found is not None and self.found.seconds >= seconds
 
-    def is_due(self, position: BinlogCoordinates | None, now: float) -> bool:
-        """Note a poll, and return whether a sample must follow. Only a writable master has a ``position``."""
-        if position is None or position != self._last_position:
-            self._last_position, self.found = position, None
+    def is_due(self, position: BinlogCoordinates | None, now: float, executed: str = "") -> bool:
+        """Note a poll, and return whether a sample must follow. Only a writable master has a ``position``.
+
+        MySQL keeps logging new commits while earlier ones wait, so its ``executed`` GTIDs decide, if any.
+        """
+        has_moved = position is None or position != self._last_position
+        has_committed = executed != self._last_executed if executed and position is not None else has_moved
+        self._last_position, self._last_executed = position, executed
+        if has_moved or has_committed:
             self._not_before = now
             self._backoff.reset()
-            return False
-        return now >= self._not_before
+        if has_committed:
+            self.found = None
+        return not has_committed and now >= self._not_before
 
     async def after_poll(
         self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float
     ) -> None:
         """Take a sample if one is due and the master has written nothing since the previous poll."""
         now, self.is_disk_full = time.monotonic(), False
-        if self.is_due(polled.self_coordinates if is_writable_master(polled) else None, now):
+        executed = polled.executed_gtid_set if polled.gtid_mode == "ON" else ""
+        if self.is_due(polled.self_coordinates if is_writable_master(polled) else None, now, executed):
             await self.take_sample(connection, dialect, timeout=timeout)
             if self.found is None:
                 self._not_before = now + self._backoff.next()
@@ -82,21 +90,19 @@ class CommitSampler:
 
         The session of such a poll would survive a disconnect and a KILL. Raises LostError.
         """
-        first, deadline = None, time.monotonic() + _LOCKED_SECONDS
+        began, first, pauses = time.monotonic(), None, Backoff(_FIRST_PAUSE_SECONDS, _SAMPLE_SECONDS)
         with contextlib.suppress(StatementError):
-            while time.monotonic() < deadline:
-                (rows,) = await connection.query(_COUNTERS, timeout=timeout)
-                waiting, acknowledged = (
-                    sum(int(row["Value"]) for row in rows if row["Variable_name"].endswith(end))
-                    for end in ("wait_sessions", "yes_tx")
-                )
-                first = acknowledged if first is None else first
-                if not waiting or acknowledged != first:
+            while (waited := time.monotonic() - began) < _LOCKED_SECONDS:
+                counters = named_values((await connection.query(_COUNTERS, timeout=timeout))[0])
+                acknowledged = counters.get("rpl_semi_sync_master_yes_tx")
+                first = first or acknowledged
+                if not int(counters.get("rpl_semi_sync_master_wait_sessions", 0)) or acknowledged != first:
                     return False
-                await self.take_sample(connection, dialect, timeout=timeout)
-                if not self._has_queue or is_waiting_for_ack(self.found):
-                    return self._has_queue
-                await asyncio.sleep(_SAMPLE_SECONDS)
+                if waited > _SAMPLE_SECONDS:  # a busy master always has a commit that waits
+                    await self.take_sample(connection, dialect, timeout=timeout)
+                    if not self._has_queue or is_waiting_for_ack(self.found):
+                        return self._has_queue
+                await asyncio.sleep(pauses.next())
         return False
 
     async def check_disk(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:

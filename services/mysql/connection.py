@@ -64,9 +64,10 @@ _REFUSED_LOGIN_ROUND_TRIPS = 6
 _STATEMENT_ROUND_TRIPS = 2  # a long reply needs a second round trip
 _requires_tls: set[InstanceKey] = set()
 """High-latency servers that rejected a login without TLS. Skipping that attempt saves round trips."""
-_FULL_SERVER_RETRIES, _FULL_SERVER_PAUSE_SECONDS = 10, 0.017
+_FULL_SERVER_RETRIES, _FULL_SERVER_PAUSE_SECONDS = 40, 0.017
 """Every client that a full server refuses occupies the administrators' connection during its handshake."""
 _SECURE_TRANSPORT_REQUIRED = 3159
+_SERVER_SHUTDOWN = 1053
 _ACCESS_DENIED = 1045
 """This error is also returned for a non-TLS login to a REQUIRE SSL account, regardless of the password."""
 _NETWORK_ERRORS = frozenset({0, 1053, 1927, 2002, 2003, 2006, 2013, 2014, 2055, 3169, 4031})
@@ -392,7 +393,12 @@ class Connection:
     def _error_for(self, errno: int, text: str) -> LostError | StatementError:
         if errno in _NETWORK_ERRORS:
             self.abort()
-            return LostError(self.key, text or "the connection is closed", timed_out=False)
+            return LostError(
+                self.key,
+                text or "the connection is closed",
+                timed_out=False,
+                is_shutdown=errno == _SERVER_SHUTDOWN,
+            )
         return StatementError(self.key, f"{text} [error {errno}]", errno)
 
     def watch(self, on_event: Callable[[], None]) -> None:

@@ -110,8 +110,9 @@ class ConnectError(MySQLError):
 class LostError(MySQLError):
     """The connection was lost or the reply timed out. The statement may have been executed."""
 
-    def __init__(self, key: InstanceKey, text: str, *, timed_out: bool) -> None:
+    def __init__(self, key: InstanceKey, text: str, *, timed_out: bool, is_shutdown: bool = False) -> None:
         super().__init__(key, text)
+        self.is_shutdown = is_shutdown
         self.timed_out = timed_out
 
     @property

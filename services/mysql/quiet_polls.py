@@ -23,8 +23,8 @@ class QuietPolls:
     """
 
     __slots__ = (
-        "_base", "_classifier", "_commits", "_detected", "_everything", "_regular", "_report", "_server",
-        "_takes_commits", "_until", "_uptime",
+        "_base", "_classifier", "_commits", "_detected", "_everything", "_has_gtids", "_regular", "_report",
+        "_server", "_takes_commits", "_until", "_uptime",
     )  # fmt: skip
 
     def __init__(
@@ -41,6 +41,7 @@ class QuietPolls:
         self._server, self._base, self._commits, self._report = server, base, commits, report
         self._classifier, self._detected, self._until = classifier, classifier and classifier.state, until
         self._uptime, self._takes_commits = base.instance.uptime_seconds, is_writable_master(base.instance)
+        self._has_gtids = base.instance.gtid_mode == "ON"
         self._regular, self._everything = (server.quiet_poll(everything=kind) for kind in (False, True))
 
     @property
@@ -60,8 +61,9 @@ class QuietPolls:
         if prepared is None or (read := prepared[1].read(reply)) is None:
             return False
         progress, uptime = read
+        executed = progress.executed_gtid_set if self._has_gtids else ""
         if uptime < self._uptime or (
-            self._takes_commits and self._commits.is_due(progress.self_coordinates, now)
+            self._takes_commits and self._commits.is_due(progress.self_coordinates, now, executed)
         ):
             return False
         if (classifier := self._classifier) is not None:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from services.host import round_trips
+from services.model.channel import TOO_MANY_CONNECTIONS
 from services.model.commit_wait import DISK_FULL, is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.instance_fields import with_fields
@@ -40,6 +41,9 @@ _PING_OVERDUE = 0.25
 
 _STUCK_REPORT_SECONDS = 1.0
 _LOG_LOCKED = "accepts connections, but cannot be polled while its commits wait for a semi-sync replica"
+
+_CONTESTED_SECONDS = 5.0
+"""This soon after a login to a full master, a refusal only means that a client was quicker."""
 
 _QUIET_SECONDS_MAX = 600.0
 """A quiet poll does not repeat the verification of a self-reported name, which is due at this interval."""
@@ -91,7 +95,7 @@ class ServerChecks:
         self._login, self._policy, self._pacer, self._hooks = login, policy, pacer, hooks
         self.is_held_off = False
         """Whether the last check gave up its connection to a full server, or could not send its poll."""
-        self._has_reserved_place = False
+        self._has_reserved_place = self._is_shutting_down = False
         self._lacks_grants = False
         self._last_polled: Instance | None = None  # result of the last poll on this connection
         self._speaks_http: bool | None = None
@@ -132,7 +136,8 @@ class ServerChecks:
             self.contact_at = time.monotonic()
             if has_changed:
                 self._hooks.on_change()
-        except (LostError, StatementError, ConnectError):
+        except (LostError, StatementError, ConnectError) as lost:
+            self._is_shutting_down |= isinstance(lost, LostError) and lost.is_shutdown
             self._hooks.on_connection_lost()
             if connecting is not None:
                 try:
@@ -188,6 +193,7 @@ class ServerChecks:
             return self.failure(*await self._diagnose(error), began, errno=error.errno)
         except LostError as error:
             self.disconnect()
+            self._is_shutting_down |= error.is_shutdown
             responds = error.timed_out and self._commits.looked_at > began  # on another connection
             return self.failure(CheckOutcome.FAILED if responds else error.outcome, error.reason, began)
         except StatementError as error:
@@ -199,7 +205,7 @@ class ServerChecks:
         except PartialPollError as error:
             self._lacks_grants = True
             return self.failure(CheckOutcome.FAILED, str(error), began, partial=error.basics_read)
-        self.contact_at = time.monotonic()
+        self.contact_at, self._is_shutting_down = time.monotonic(), False
         self._lacks_grants = bool(instance.lacking_privileges or (self.server and self.server.complaint))
         elapsed = self.contact_at - began
         if self.server is not None and not self._hooks.is_in_burst():
@@ -228,6 +234,9 @@ class ServerChecks:
     def failure(
         self, outcome: CheckOutcome, text: str, began: float, *, partial: bool = False, errno: int = 0
     ) -> Observation:
+        is_contested = errno == TOO_MANY_CONNECTIONS and began - self._commits.looked_at < _CONTESTED_SECONDS
+        if is_contested and is_waiting_for_ack(self._commits.found):
+            outcome, text, errno = CheckOutcome.FAILED, _LOG_LOCKED, 0
         elapsed, is_blocked = time.monotonic() - began, outcome in (CheckOutcome.FAILED, CheckOutcome.STALLED)
         return Observation(
             key=self.key,
@@ -236,6 +245,7 @@ class ServerChecks:
             errno=errno,
             commit_wait=self._commits.found if outcome.has_replied else None,
             partial_success=partial,
+            is_shut_down=self._is_shutting_down,
             silent_seconds=None if self.contact_at is None else time.monotonic() - self.contact_at,
             age_seconds=elapsed,
             latency_seconds=elapsed,
@@ -261,6 +271,7 @@ class ServerChecks:
             and self.server.connection.is_older(self._lifetime)
         ):
             self.disconnect()
+        is_new = self.server is None
         if self.server is None:
             # While verifying a failure, allow a previously reachable server only one heartbeat to connect.
             timeout = (
@@ -272,13 +283,6 @@ class ServerChecks:
             self.server = await PolledServer.connect(
                 self.key, self._login, timeout=timeout, policy=policy.discovery
             )
-            self._has_reserved_place = await is_reserved(self.server.connection, timeout=policy.read_timeout)
-        server = self.server
-        is_first = self._last_polled is None and server.dialect.mariadb
-        if is_first and await self._commits.is_log_locked(
-            server.connection, server.dialect, timeout=policy.connect_timeout
-        ):
-            raise _LogLockedError
         side_check: asyncio.Task[None] | None = None
 
         def start_side_check() -> None:
@@ -289,6 +293,12 @@ class ServerChecks:
         late = ReplyTimeout(overdue - (sent.waited_seconds if sent else 0.0), start_side_check)
         before = self._last_polled
         try:
+            if is_new:
+                self._has_reserved_place = await is_reserved(
+                    self.server.connection, timeout=policy.read_timeout
+                )
+            if sent is None and await self._would_hang(self.server):
+                raise _LogLockedError
             if light and self._last_polled is not None:
                 # Refresh the uptime too: if another connection reported since, a stale one implies a restart.
                 self._last_polled = await self.server.poll_replica(
@@ -305,6 +315,20 @@ class ServerChecks:
             if side_check is not None:
                 side_check.cancel()
         return self._last_polled
+
+    async def _would_hang(self, server: PolledServer) -> bool:
+        """Check before a poll that might use up the reserved connection, or that a wait may have prompted."""
+        last = self._last_polled
+        is_suspect = last is None or (
+            last.semi_sync_master_enabled and self._policy.discovery.watches_acknowledgements
+        )
+        return (
+            is_suspect
+            and server.dialect.mariadb
+            and await self._commits.is_log_locked(
+                server.connection, server.dialect, timeout=self._policy.read_timeout
+            )
+        )
 
     async def _check_during_slow_poll(self) -> None:
         """Open new connections while a poll is overdue, and report a failure as soon as an attempt fails.

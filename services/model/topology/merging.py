@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from services.model.classification import merge_classification
+from services.model.commit_wait import WaitCause
 from services.model.coordinates import NO_COORDINATES
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.instance_fields import with_fields
@@ -114,6 +115,8 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
                 "last_check_partial_success": seen.partial_success,
                 "commit_wait": seen.commit_wait,
                 "returned_at": returned_at,
+                "semi_sync_master_status": known.semi_sync_master_status
+                and not (seen.is_shut_down and _shutdown_ends_semi_sync(known)),
                 "checked_at": max(began, known.checked_at),
                 "contact_at": known.contact_at
                 or (0.0 if seen.silent_seconds is None else now - seen.silent_seconds),
@@ -150,6 +153,13 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             **_detachment_fields(known, fresh, began),
         },
     )
+
+
+def _shutdown_ends_semi_sync(master: Instance) -> bool:
+    """Return whether a shutdown confirms commits that no replica has. MySQL's does so if they are waiting."""
+    waits = master.commit_wait is not None and master.commit_wait.cause is WaitCause.ACKNOWLEDGEMENT
+    is_short = master.semi_sync_master_clients < master.required_ack_count
+    return not (master.is_mariadb or master.read_only) and (waits or is_short)
 
 
 def _has_returned(known: Instance, seen: Observation) -> bool:

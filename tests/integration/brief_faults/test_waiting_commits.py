@@ -223,3 +223,27 @@ def test_a_replica_that_needs_a_minute_for_one_event_gets_it(server_binary, has_
             reader.join()
         assert dump_threads(master) == threads, cluster.diagnostics()
         assert time.monotonic() - began > 55
+
+
+def test_a_mysql_master_that_is_shut_down_while_commits_wait_is_not_replaced(mysqld):
+    """The shutdown confirms those commits to their clients."""
+    with firewalled_cluster(mysqld) as cluster:
+        master = cluster.start_node().wait_settled()
+        cluster.write(count=3, timeout=60)
+        with cut_off(master):
+            cluster.node.wait_for_log("is retried every few seconds")
+            confirmed = len(cluster.writers.acknowledged)
+            master.stop()
+            assert len(cluster.writers.acknowledged) > confirmed
+            cluster.node.wait_for_log("may have confirmed commits that no replica has")
+        master.start()
+        assert_resumes(cluster, master)
+
+
+def test_a_wait_is_noticed_although_mysql_keeps_logging_new_commits(mysqld):
+    with firewalled_cluster(mysqld, max_connections="500") as cluster:
+        master = cluster.start_node().wait_settled()
+        cluster.write(count=1, timeout=0.2)
+        with cut_off(master):
+            cluster.node.wait_for_log("is retried every few seconds", 5)
+        assert_resumes(cluster, master, "500")
