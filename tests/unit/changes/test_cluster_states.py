@@ -78,9 +78,9 @@ def test_a_recovery_changes_servers_only_after_confirming_and_preparing() -> Non
             assert path[path.index(State.CHANGING) - 2 :][:2] == (State.CONFIRMING, State.PREPARING)
 
 
-def test_only_a_hold_down_and_the_restoring_of_a_witness_can_be_preempted() -> None:
+def test_only_activities_without_a_journal_can_be_preempted() -> None:
     yielding = {state for state in State if ENTRY_STATES & set(TRANSITIONS[state])}
-    assert yielding == {State.WATCHED, State.HELD_DOWN, State.RESTORING_WITNESS}
+    assert yielding == {State.WATCHED, State.HELD_DOWN, State.RESTORING_WITNESS, State.UNBLOCKING}
 
 
 def test_a_preempted_hold_can_no_longer_change_the_clusters_state() -> None:
