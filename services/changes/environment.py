@@ -151,6 +151,9 @@ class Supervisor:
         if reason := self.stop_reason():
             raise StepFailedError(step, reason)
 
+    async def unblock(self, step: Step, session: FencedSession, seconds: float) -> None:
+        """React to an SQL thread that has waited ``seconds`` for a lock. This may raise StepFailedError."""
+
     def made_writable(self, server: InstanceKey) -> None:
         """React to a server that has just become writable, before the step is journalled."""
 

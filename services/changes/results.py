@@ -29,6 +29,8 @@ class ChangeResult:
     abandoned: str = ""
     """Transactions that the successor lacks although they may have been acknowledged."""
     consequences: tuple[str, ...] = ()
+    is_master_back: bool = False
+    """Whether a failover was undone because the master had returned."""
 
     @property
     def error(self) -> str:

@@ -119,9 +119,7 @@ class Coordinator:
 
     def may_heal(self, cluster_id: str) -> bool:
         """Return whether the recovery switches allow automatic operations in this cluster."""
-        switches = self._preconditions
-        is_off = any(off.cluster_id == cluster_id for off in switches.recoveries_off)
-        return bool(cluster_id and switches.recoveries_enabled) and not is_off
+        return self._preconditions.is_switched_on(cluster_id)
 
     def elected(self, *, earlier_for: float = 0.0) -> None:
         """Start a new leader term, discarding the backoffs and refusals of earlier terms.

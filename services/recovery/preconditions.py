@@ -84,6 +84,11 @@ class Preconditions:
         self.recoveries_off = recoveries_off
         self.recoveries_enabled = all(switch.cluster_id for switch in self.recoveries_off)
 
+    def is_switched_on(self, cluster_id: str) -> bool:
+        """Return whether recoveries are enabled, both globally and for this cluster."""
+        is_off = any(off.cluster_id == cluster_id for off in self.recoveries_off)
+        return bool(cluster_id and self.recoveries_enabled) and not is_off
+
     def why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
         """Return why this failure cannot be recovered now, or None if it can."""
         settings, cluster = self._settings(), view.cluster

@@ -15,16 +15,17 @@ from dataclasses import replace
 
 from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
+from services.changes.failover.blocked_appliers import BlockedAppliers
 from services.changes.failover.interrupted_promotion import promoted_candidate
 from services.changes.failover.lost_replicas import SecondLook, detach_lost, look_again
 from services.changes.failover.replica_reads import (
-    describe_blocked_replicas,
     externally_moved_replicas,
     reread_replicas,
     wait_semi_sync_resumed,
     why_commits_hang,
     with_progress,
 )
+from services.changes.failover.returned_master import MasterReturnedError, PollCluster, ReturnWatch
 from services.changes.journal.explanation import DECISION_KIND, pack_decision, read_last_decision
 from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.journal.recovery_record import Decision
@@ -45,6 +46,7 @@ from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.model.topology.merging import has_lossless_settings
 from services.model.writer_change import WriterChange
+from services.mysql.session import FencedSession
 from services.planning.eligibility import PromotionPolicy, restrict_to_co_master
 from services.planning.failover.failover_plan import (
     plan_deferred_stops,
@@ -84,6 +86,7 @@ class DeadMasterRecovery(Supervisor):
 
     ``announce`` is called with the interim result if the steps after the promotion are slow. ``forced``
     returns None until an operator forces the running failover, and then the designated replica or NO_KEY.
+    With ``poll``, a slow recovery is undone if the master returns with all its data.
     """
 
     def __init__(
@@ -93,6 +96,8 @@ class DeadMasterRecovery(Supervisor):
         failed: InstanceKey,
         announce: Callable[[ChangeResult], Awaitable[None]] | None = None,
         forced: Callable[[], InstanceKey | None] = lambda: None,
+        *,
+        poll: PollCluster | None = None,
     ) -> None:
         self._env = replace(env, supervisor=self)
         self._forced = forced
@@ -108,6 +113,7 @@ class DeadMasterRecovery(Supervisor):
         )
         self._policy = PromotionPolicy()
         self._reconsidered: dict[int, float] = {}
+        self._return_watch, self._blocked = ReturnWatch(poll), BlockedAppliers(self._env)
 
     def _check_forced(self) -> None:
         designated = self._forced()
@@ -157,15 +163,24 @@ class DeadMasterRecovery(Supervisor):
             strays=tuple(await read_strays()) if read_strays is not None else (),
         )
         self._frozen = await reread_replicas(self._env, frozen, unstopped)
-        await self._drain_by_position()
-        return await self._promote_best_candidate()
+        try:
+            await self._drain_by_position()
+            return await self._promote_best_candidate()
+        except MasterReturnedError as error:
+            # Undoing a fetch that has not begun would interrupt the SQL thread, and discard the relay log.
+            self._touched = [step for step in self._touched if step in self._steps_run()]
+            return replace(await self._abandon(error=str(error)), is_master_back=True)
+        finally:
+            self._return_watch.close()
 
     async def _promote_best_candidate(self) -> ChangeResult:
         # Each replica can fail three ways (applying, serving, being prepared), and the old master can return.
         for _ in range(3 * len(self._frozen.reachable) + 2):
             plan = await self._decide()
             if isinstance(plan, Refusal):
-                plan = await self._with_blockers(plan)
+                unreachable = (peer.key for peer in self._frozen.unreachable)
+                stalled = {*self._policy.undrainable, *self._policy.unfit, *unreachable}
+                plan = await self._blocked.explain(plan, stalled)
                 await self._env.journal.note(Note.of(NoteCode.RANKED, f"no server is promoted: {plan}"))
                 return await self._abandon(refusal=plan)
             before = self._frozen
@@ -185,13 +200,6 @@ class DeadMasterRecovery(Supervisor):
                     self._policy, error.step, error.reason, is_slow=is_slow, is_own_fault=is_down
                 )
         return await self._abandon(error="no candidate could be prepared")
-
-    async def _with_blockers(self, refusal: Refusal) -> Refusal:
-        policy = self._policy
-        stalled = {*policy.undrainable, *policy.unfit, *(peer.key for peer in self._frozen.unreachable)}
-        blockers = await describe_blocked_replicas(self._env, stalled)
-        reason = "; ".join(filter(None, (refusal.reason, blockers)))
-        return replace(refusal, cause=replace(refusal.cause, text=reason))
 
     async def _decide(self) -> FailoverPlan | Refusal:
         self._check_forced()
@@ -226,22 +234,38 @@ class DeadMasterRecovery(Supervisor):
         self._env.announce_writer(WriterChange(self._cluster_id, server, may_overlap))
 
     async def reconsider(self, step: Step, waited: float) -> None:
-        """Stop waiting for a slow replica once another one can be promoted without it."""
+        """Stop waiting for a slow replica once the master is back, or another replica can be promoted."""
         self._check_forced()
-        patience = _FORCED_WAIT_SECONDS if self._policy.forced else self._env.timing.no_progress
-        if step.kind is not StepKind.DRAIN or waited < self._reconsidered.get(step.number, patience - 1) + 1:
+        self._return_watch.check(step, waited, self._frozen, self._policy, self._steps_run())
+        is_hurried = self._policy.forced and not self._blocked.may_end(step)
+        patience = _FORCED_WAIT_SECONDS if is_hurried else self._env.timing.no_progress
+        if waited >= max(patience, self._reconsidered.get(step.number, 0) + 1):
+            self._reconsidered[step.number] = waited
+            await self._skip_replica(step, f"it has not applied its relay log after {waited:.0f} s")
+
+    async def unblock(self, step: Step, session: FencedSession, seconds: float) -> None:
+        """Take another replica if that loses nothing, or else kill the clients that block this one."""
+        if self._blocked.is_due(step, session, seconds):
+            await self._skip_replica(step, "its SQL thread waits for a lock", may_lose=False)
+            if self._policy.forced or self._policy.durability.is_managed:
+                await self._blocked.kill_holders(step, session, seconds)
+
+    async def _skip_replica(self, step: Step, why: str, *, may_lose: bool = True) -> None:
+        """Raise NoProgressError if another replica can be promoted without the one that is draining."""
+        if step.kind is not StepKind.DRAIN:
             return
-        self._reconsidered[step.number] = waited
         policy = self._policy
         if step.by_position:
             done = {
                 run.step.instance for run in self._env.record.steps if run.step.by_position and not run.error
             }
             policy = replace(policy, drained=frozenset(done))
-        if can_skip_slow_replica(step.instance, await with_progress(self._env, self._frozen), policy):
-            raise NoProgressError(
-                step, f"it has not applied its relay log after {waited:.0f} s, and another replica is ready"
-            )
+        frozen = await with_progress(self._env, self._frozen)
+        if can_skip_slow_replica(step.instance, frozen, policy, may_lose=may_lose):
+            raise NoProgressError(step, f"{why}, and another replica is ready")
+
+    def _steps_run(self) -> list[Step]:
+        return [run.step for run in self._env.record.steps]
 
     async def _fetch_from_old_master(self, candidate: InstanceKey, back: MasterReachableError) -> str:
         """Fetch the extra transactions of a master that restarted read-only or was fenced at its admin port.

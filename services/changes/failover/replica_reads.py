@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 from services.changes.environment import Environment
-from services.changes.steps.blocked_replicas import describe_blockers
 from services.changes.steps.source_names import with_known_source_name
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
@@ -21,7 +20,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
 __all__ = [
-    "describe_blocked_replicas",
     "externally_moved_replicas",
     "read_replica",
     "reread_replicas",
@@ -102,22 +100,6 @@ async def externally_moved_replicas(env: Environment, steps: Sequence[Step]) -> 
         return read.master_key == NO_KEY or read.master_key in env.state.before.keys() - planned
 
     return [read.key for read in reads if isinstance(read, Instance) and is_moved(read)]
-
-
-async def describe_blocked_replicas(env: Environment, keys: Iterable[InstanceKey]) -> str:
-    """Name the sessions that block these replicas, as far as they are connected, or return ""."""
-
-    async def describe(key: InstanceKey) -> str:
-        session = env.sessions.get_if_ready(key)
-        with suppress(MySQLError):
-            if session is not None and (blockers := await describe_blockers(session)):
-                return f"on {key}, {blockers}"
-        return ""
-
-    texts = [text for text in await asyncio.gather(*map(describe, sorted(keys))) if text]
-    if not texts:
-        return ""
-    return f"{'; '.join(texts)}: the failover is retried once that session has ended or is killed"
 
 
 async def read_replica(env: Environment, replica: Instance) -> Instance:

@@ -7,20 +7,15 @@ process list can, on both flavours and without performance_schema. Only row lock
 
 from __future__ import annotations
 
-import re
 import time
 
+from services.changes.steps.blocked_replicas import LOCK_WAIT, is_working
 from services.mysql.connection import Row
 from services.mysql.open_transactions import read_open_transactions
 from services.mysql.session import FencedSession
 
 __all__ = ["Progress"]
 
-_NOT_APPLYING = re.compile(
-    r"$|waiting|\w+ has read all|user lock"  # idle, delayed or blocked
-    r"|(re)?connecting|checking \w+ version|registering|requesting|queueing",  # an IO thread
-    re.IGNORECASE,
-)
 _ENGINE_WORK = (
     "SHOW GLOBAL STATUS WHERE Variable_name IN ('Innodb_buffer_pool_read_requests', 'Innodb_data_read', "
     "'Innodb_data_written', 'Key_write_requests', 'Handler_update', 'Handler_delete')"
@@ -41,12 +36,18 @@ class Progress:
         self._positions = ""
         self._counters: list[Row] = []
         self._busy_at = self._certain_at = self._checked_at = time.monotonic()
+        self._blocked_at: float | None = None
+
+    @property
+    def blocked_seconds(self) -> float:
+        """Return how long the applier has been seen waiting for a lock at its current position."""
+        return 0.0 if self._blocked_at is None else time.monotonic() - self._blocked_at
 
     async def has_ended(self, positions: str) -> bool:
         """Return whether the positions and threads have stalled past the timeout. May raise MySQLError."""
         now = time.monotonic()
         if positions != self._positions:
-            self._positions = positions
+            self._positions, self._blocked_at = positions, None
             self._busy_at = self._certain_at = self._checked_at = now
         if now - self._checked_at < _CHECK_INTERVAL_SECONDS:
             return False
@@ -54,7 +55,10 @@ class Progress:
             self._session.read_all, "SHOW PROCESSLIST", _ENGINE_WORK
         )
         waiting = {transaction.session for transaction in transactions if transaction.waits_for_lock}
-        if {int(row["Id"]) for row in threads if _is_applying(row)} - waiting:
+        appliers = [row for row in threads if _may_apply(row)]
+        is_blocked = any(int(row["Id"]) in waiting or LOCK_WAIT.match(str(row["State"])) for row in appliers)
+        self._blocked_at = (self._blocked_at or now) if is_blocked else None
+        if {int(row["Id"]) for row in appliers if is_working(row)} - waiting:
             self._busy_at = now
             if counters != self._counters and not self._session.several_sources:
                 self._certain_at = now
@@ -62,7 +66,6 @@ class Progress:
         return now - self._busy_at > self._patience or now - self._certain_at > self._patience * _GRACE_FACTOR
 
 
-def _is_applying(thread: Row) -> bool:
+def _may_apply(thread: Row) -> bool:
     is_internal = thread["User"] == "system user" or not thread["Host"]
-    may_apply = thread["Command"] not in ("Daemon", "Sleep", "Slave_IO")
-    return is_internal and may_apply and not _NOT_APPLYING.match(str(thread["State"] or ""))
+    return is_internal and thread["Command"] not in ("Daemon", "Sleep", "Slave_IO")

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.channel_settings import ChannelState, change_source
+from services.changes.steps.lock_proofs import IS_INSTRUMENTED
 from services.model.keys import InstanceKey
 from services.mysql.errors import StatementError
 from services.mysql.lock_holders import name_sessions
@@ -16,10 +17,6 @@ __all__ = ["LOCKED_FOR_BACKUP", "check_no_backup_lock", "describe_backup_lock", 
 
 LOCKED_FOR_BACKUP = 3857
 _SINCE = (8,)
-_IS_INSTRUMENTED = (
-    "SELECT 1 FROM performance_schema.setup_instruments "
-    "WHERE NAME = 'wait/lock/metadata/sql/mdl' AND ENABLED = 'YES'"
-)
 _HOLDERS = (
     "SELECT PROCESSLIST_ID AS Id, PROCESSLIST_USER AS User, PROCESSLIST_HOST AS Host "
     "FROM performance_schema.metadata_locks JOIN performance_schema.threads ON THREAD_ID = OWNER_THREAD_ID "
@@ -55,7 +52,7 @@ async def describe_backup_lock(session: FencedSession) -> str:
 async def _holders(session: FencedSession) -> str | None:
     """Return the names of the holders, or None if performance_schema does not show them."""
     with suppress(StatementError):
-        is_instrumented, rows = await session.read_all(_IS_INSTRUMENTED, _HOLDERS)
+        is_instrumented, rows = await session.read_all(IS_INSTRUMENTED, _HOLDERS)
         if is_instrumented:
             return name_sessions(rows) if rows else ""
     return None

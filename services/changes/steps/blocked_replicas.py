@@ -11,38 +11,56 @@ import re
 import time
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
+from dataclasses import dataclass
 
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.lock_proofs import (
+    backup_lock_holders,
+    eliminated_holder,
+    listed_holders,
+    may_run_backup,
+)
 from services.mysql.connection import Row
-from services.mysql.errors import StatementError
-from services.mysql.open_transactions import read_open_transactions
+from services.mysql.open_transactions import OpenTransaction, read_open_transactions
 from services.mysql.session import FencedSession
 from services.mysql.statement_kinds import READ_LOCK_STATES
 from services.planning.plan import Step
 
 __all__ = [
     "LOCK_WAIT",
+    "Blockers",
     "check_no_waiting_stop",
     "describe_blockers",
+    "find_blockers",
     "has_waiting_stop",
     "is_applier",
+    "is_working",
+    "name_holders",
+    "proved_blockers",
     "waiting_stops",
 ]
 
 LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
+_NOT_APPLYING = re.compile(
+    r"$|waiting|\w+ has read all|user lock"  # idle, delayed or blocked
+    r"|(re)?connecting|checking \w+ version|registering|requesting|queueing",  # an IO thread
+    re.IGNORECASE,
+)
+_USER = "SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user"
 _STOP_SECONDS = 1.0
 """A STOP REPLICA that has waited this long is unlikely to end soon."""
 _CHECK_SECONDS = 0.1
 _MAX_LISTED = 3
-_LOCK_HOLDERS = (
-    "SELECT DISTINCT holder.PROCESSLIST_ID AS id FROM performance_schema.metadata_locks AS wanted "
-    "JOIN performance_schema.metadata_locks AS held ON held.OBJECT_TYPE = wanted.OBJECT_TYPE "
-    "AND held.OBJECT_SCHEMA <=> wanted.OBJECT_SCHEMA AND held.OBJECT_NAME <=> wanted.OBJECT_NAME "
-    "JOIN performance_schema.threads AS waiter ON waiter.THREAD_ID = wanted.OWNER_THREAD_ID "
-    "JOIN performance_schema.threads AS holder ON holder.THREAD_ID = held.OWNER_THREAD_ID "
-    "WHERE wanted.LOCK_STATUS = 'PENDING' AND held.LOCK_STATUS = 'GRANTED' AND waiter.PROCESSLIST_ID IN ({})"
-)
+_TABLE_LOCK_STATE = "Waiting for table metadata lock"
+_LOCKING = re.compile(r"\s*(FLUSH|BACKUP|LOCK\s+INSTANCE)\s", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Blockers:
+    text: str = ""
+    """What holds up replication, without the sessions' statements, which may hold secrets."""
+    kills: str = ""
+    """The statements that release the lock, for a person to run."""
 
 
 def is_applier(row: Row, session: FencedSession) -> bool:
@@ -82,49 +100,97 @@ async def check_no_waiting_stop(step: Step, session: FencedSession) -> None:
 
 
 async def describe_blockers(session: FencedSession) -> str:
-    """Name the sessions that hold up replication, or return "". Their statements may hold secrets."""
-    rows = await session.read("SHOW PROCESSLIST")
-    stops = waiting_stops(rows)
-    waiting = [row for row in rows if is_applier(row, session) and LOCK_WAIT.match(str(row["State"]))]
-    texts = [f"the STOP REPLICA of {_names(stops)} waits for the SQL thread"] if stops else []
-    if waiting:
-        holders = await _lock_holders(session, [row for row in rows if row not in stops], waiting)
-        texts.append(f"the SQL thread is blocked ({waiting[0]['State']}){holders}")
-    return ", and ".join(texts)
+    """Name the sessions that hold up replication, or return ""."""
+    return (await find_blockers(session)).text
 
 
-async def _lock_holders(session: FencedSession, rows: Sequence[Row], waiting: Sequence[Row]) -> str:
-    """Name the holders of the lock. Without performance_schema, name the sessions that may hold it."""
-    (ours,) = await session.read("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user")
+async def find_blockers(session: FencedSession) -> Blockers:
+    """Find the holders of the lock. Without performance_schema, find the sessions that may hold it."""
+    transactions, (rows, (ours,)) = await read_open_transactions(session.read_all, "SHOW PROCESSLIST", _USER)
+    stops, waiting = waiting_stops(rows), _waiting_appliers(session, rows, transactions)
+    texts = [f"the STOP REPLICA of {name_holders(stops)} waits for the SQL thread"] if stops else []
+    if not waiting:
+        return Blockers("".join(texts))
+    clients = [row for row in rows if _is_client(row) and row not in stops]
+    listed = await listed_holders(session, [int(row["Id"]) for row in waiting])
+    state = waiting[0]["State"] if LOCK_WAIT.match(str(waiting[0]["State"])) else "Waiting for a row lock"
+    if holders := [row for row in clients if row["Id"] in listed]:
+        by, kills = f" by {name_holders(holders)}", " and ".join(_kills(holders))
+    else:
+        others = [
+            row for row in clients if row["User"] != ours["user"] and not LOCK_WAIT.match(str(row["State"]))
+        ]
+        suspects = _likely_holders(others, transactions, is_global=state in READ_LOCK_STATES)
+        by = f", probably by {name_holders(suspects, ' or ')}" if suspects else ""
+        kills = " or ".join(_kills(suspects)) + (", whichever holds the lock" if suspects[1:] else "")
+    return Blockers(", and ".join((*texts, f"the SQL thread is blocked ({state}){by}")), kills)
+
+
+async def proved_blockers(session: FencedSession, waited: float, *, step: str) -> list[Row]:
+    """Return the clients that are proved to block the SQL thread, and to hold no lock of a backup."""
+    transactions, (rows, (ours,)) = await read_open_transactions(
+        session.read_all, "SHOW FULL PROCESSLIST", _USER, needs_all=True
+    )
+    waiting = _waiting_appliers(session, rows, transactions)
+    # The process list does not show the channel. Under a global lock, no other KILL would help.
+    if not waiting or session.several_channels or any(row["State"] in READ_LOCK_STATES for row in waiting):
+        return []
+    in_transaction = {transaction.session for transaction in transactions}
     clients = [
         row
         for row in rows
-        if row["User"] not in ("system user", "event_scheduler")
-        and not str(row["Command"]).startswith("Binlog Dump")
-        and not LOCK_WAIT.match(str(row["State"]))
+        if _is_client(row) and (row["User"] != ours["user"] or row["Id"] in in_transaction)
     ]
-    with suppress(StatementError):
-        held = await session.read(_LOCK_HOLDERS.format(", ".join(str(int(row["Id"])) for row in waiting)))
-        if holders := [row for row in clients if row["Id"] in {holder["id"] for holder in held}]:
-            return f" by {_names(holders)}"
-    others = [row for row in clients if row["User"] != ours["user"]]
-    suspects = await _likely_holders(session, others, is_global=waiting[0]["State"] in READ_LOCK_STATES)
-    return f", probably by {_names(suspects, ' or ')}" if suspects else ""
+    holders = await listed_holders(session, [int(row["Id"]) for row in waiting])
+    backups = await backup_lock_holders(session)
+    if backups is None:
+        if not session.dialect.mariadb or await may_run_backup(session, step=step):
+            return []
+        # A parallel worker that is still busy could hold the lock too.
+        is_stalled = not any(is_applier(row, session) and is_working(row) for row in rows)
+        if is_stalled and waiting[0]["State"] == _TABLE_LOCK_STATE:
+            holder = await eliminated_holder(session, waiting[0], clients, transactions, waited)
+            holders |= {holder} if holder else set()
+    holders -= backups or set()
+    return [row for row in clients if row["Id"] in holders and not _LOCKING.match(str(row["Info"]))]
 
 
-async def _likely_holders(session: FencedSession, clients: Sequence[Row], *, is_global: bool) -> list[Row]:
+def is_working(thread: Row) -> bool:
+    """Return whether a replication thread is applying an event, as far as its state shows."""
+    return not _NOT_APPLYING.match(str(thread["State"] or ""))
+
+
+def _waiting_appliers(
+    session: FencedSession, rows: Sequence[Row], transactions: Sequence[OpenTransaction]
+) -> list[Row]:
+    for_rows = {transaction.session for transaction in transactions if transaction.waits_for_lock}
+    appliers = (row for row in rows if is_applier(row, session))
+    return [row for row in appliers if LOCK_WAIT.match(str(row["State"])) or row["Id"] in for_rows]
+
+
+def _is_client(row: Row) -> bool:
+    is_internal = row["User"] in ("system user", "event_scheduler", "unauthenticated user")
+    return not is_internal and not str(row["Command"]).startswith("Binlog Dump")
+
+
+def _kills(rows: Sequence[Row]) -> list[str]:
+    return [f"`KILL {int(row['Id'])}`" for row in rows[:_MAX_LISTED]]
+
+
+def _likely_holders(
+    clients: Sequence[Row], transactions: Sequence[OpenTransaction], *, is_global: bool
+) -> list[Row]:
     """Order the clients by suspicion. A pool has many idle connections of one user, and a backup has one."""
     per_user = Counter(row["User"] for row in clients)
     ranked = sorted(clients, key=lambda row: (per_user[row["User"]], -int(row["Time"])))
     if is_global:
         return ranked
-    transactions, _ = await read_open_transactions(session.read_all)
     in_transaction = {transaction.session for transaction in transactions}
     active = [row for row in clients if row["Id"] in in_transaction or row["Command"] != "Sleep"]
     return sorted(active, key=lambda row: -int(row["Time"])) or ranked  # LOCK TABLES needs neither
 
 
-def _names(rows: Sequence[Row], separator: str = " and ") -> str:
+def name_holders(rows: Sequence[Row], separator: str = " and ") -> str:
     listed = sorted(rows[:_MAX_LISTED], key=lambda row: int(row["Id"]))
     names = separator.join(f"session {row['Id']} ({row['User']}@{row['Host']})" for row in listed)
     return names + (f"{separator}others" if len(rows) > _MAX_LISTED else "")

@@ -56,6 +56,8 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: FencedS
             return
         if await progress.has_ended(applied):
             raise NoProgressError(step, f"its SQL thread made no progress for {env.timing.no_progress:g} s")
+        if progress.blocked_seconds:
+            await env.supervisor.unblock(step, session, progress.blocked_seconds)
         await env.supervisor.reconsider(step, time.monotonic() - began)
         await asyncio.sleep(backoff.next())
 

@@ -75,5 +75,7 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
             if is_fetching and channel["Replica_IO_Running"] != "Yes":
                 raise StepFailedError(step, f"it could not connect to {step.source} {patience}")
             raise NoProgressError(step, f"its SQL thread made no progress {patience}")
+        if progress.blocked_seconds:
+            await env.supervisor.unblock(step, session, progress.blocked_seconds)
         await env.supervisor.reconsider(step, time.monotonic() - began)
         await asyncio.sleep(backoff.next())

@@ -30,12 +30,19 @@ def policy_after_failure(
     return policy if is_slow else replace(policy, unfit={**policy.unfit, key: reason})
 
 
-def can_skip_slow_replica(slow: InstanceKey, frozen: FrozenCluster, policy: PromotionPolicy) -> bool:
-    """Return whether another replica can be promoted immediately, without a loss that was not accepted."""
+def can_skip_slow_replica(
+    slow: InstanceKey, frozen: FrozenCluster, policy: PromotionPolicy, *, may_lose: bool = True
+) -> bool:
+    """Return whether another replica can be promoted immediately, without a loss that was not accepted.
+
+    Unless ``may_lose``, even an accepted loss rules that out.
+    """
     if slow == policy.designated:
         return False
     plan = plan_promotion(frozen, replace(policy, undrainable=policy.undrainable | {slow}))
-    if not isinstance(plan, FailoverPlan) or plan.successor == slow or (plan.abandoned and not policy.forced):
+    if not isinstance(plan, FailoverPlan) or plan.successor == slow:
+        return False
+    if plan.abandoned and not (policy.forced and may_lose):
         return False
     is_ready = not any(step.kind in (StepKind.DRAIN, StepKind.ABORT_APPLIER) for step in plan.steps)
     return is_ready or plan.successor == policy.designated

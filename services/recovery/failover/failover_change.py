@@ -15,6 +15,7 @@ from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView, FreshViews
 from services.changes.errors import ChangeRefusedError
 from services.changes.failover.failover_run import DeadMasterRecovery
+from services.changes.failover.returned_master import PollCluster
 from services.changes.results import ChangeResult
 from services.host.times import seconds_until, utc_now
 from services.model.advice import Advice, joined, merged
@@ -154,8 +155,10 @@ class Failover(RecoveryChange):
         )
         replicas = self._shared.silent.without_witness_restarts(view.replicas_of(key))
         descendants = (*indirect_replicas(failed, view.instances), *view.side_replicas)
+        is_dead = self.finding.recovery is RecoveryKind.DEAD_MASTER
+        poll = self._poll_cluster if is_dead and self.is_automatic and policy.durability.is_managed else None
         with runner.clients.kept_from_failed(view.cluster.id):
-            result = await _dead_master_recovery(self._shared, run).run(
+            result = await _dead_master_recovery(self._shared, run, poll).run(
                 failed,
                 replicas,
                 policy,
@@ -165,6 +168,16 @@ class Failover(RecoveryChange):
             )
         view = replace(view, strays=self.view.strays)
         return self.without_repeated_hooks(_build_conclusion(self._shared, run, result, view))
+
+    async def _poll_cluster(self) -> tuple[Instance, ...]:
+        """Poll the cluster and its strays. Return no servers if the policy could not reopen the master."""
+        strays = tuple(stray.key for stray in self.view.strays)
+        with suppress(NodeError):
+            view = await self.context.runner.observer.fresh_view_of(self.subject, strays)
+            is_master = view.cluster.master_key == self.subject and not view.cluster.is_fragment
+            if is_master and not view.unread and self.context.preconditions.is_switched_on(view.cluster.id):
+                return view.with_strays
+        return ()
 
     def vetoed(self, run: ChangeRun, why: str) -> Conclusion:
         return replace(_build_conclusion(self._shared, run, ChangeResult(errors=(why,))), for_hooks=None)
@@ -195,10 +208,12 @@ async def resume_failover(
     return _build_conclusion(context, run, await _dead_master_recovery(context, run).resume(entries))
 
 
-def _dead_master_recovery(context: FailoverContext, run: ChangeRun) -> DeadMasterRecovery:
+def _dead_master_recovery(
+    context: FailoverContext, run: ChangeRun, poll: PollCluster | None = None
+) -> DeadMasterRecovery:
     cluster_id = run.recovery.analysis_entry.cluster_id
     announce, forced = partial(context.recovery.runner.announce, run), partial(context.forced.get, cluster_id)
-    return DeadMasterRecovery(run.env, cluster_id, run.subject, announce, forced)
+    return DeadMasterRecovery(run.env, cluster_id, run.subject, announce, forced, poll=poll)
 
 
 def _build_conclusion(
@@ -208,6 +223,9 @@ def _build_conclusion(
     preconditions, runner = context.recovery.preconditions, context.recovery.runner
 
     async def afterwards() -> None:
+        if result.is_master_back:  # its next failure is a new one, and must not wait
+            preconditions.succeeded(cluster_id)
+            return
         if not result.has_successor:
             preconditions.failed(cluster_id, _why_failed(result))
             if result.refusal is not None and view is not None and not _missed_a_replica(run, view):

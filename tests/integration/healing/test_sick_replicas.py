@@ -10,12 +10,10 @@ import pytest
 
 from services.analysis import AnalysisCode
 from services.changes.errors import ChangeRefusedError
-from services.planning.failover.rehearsal import rehearse
 from services.planning.operations.request import OperationRequest
-from services.policies.recovery import promotion_policy
 from services.sandbox.binaries import find_mariadbd, find_mysqld
-from tests.support.changes.dba_actions import commit, execute, is_writable, purge_logs, rows_of
-from tests.support.changes.healing import self_healing_cluster
+from tests.integration.healing.watched import watched
+from tests.support.changes.dba_actions import execute, is_writable, purge_logs, rows_of
 from tests.support.changes.operation_runner import operation_runner
 from tests.support.changes.sick_replicas import (
     backup_lock,
@@ -27,68 +25,11 @@ from tests.support.changes.sick_replicas import (
     threads_of,
     waiting_stops,
 )
-from tests.support.findings import advice_of
-from tests.support.nodes.live_node import CLUSTER, live_node
+from tests.support.nodes.live_node import CLUSTER
 from tests.support.waiting import wait_until
 
 long = pytest.mark.long
 FLAVOURS = [pytest.param(find_mysqld, id="mysql", marks=long), pytest.param(find_mariadbd, id="mariadb")]
-
-
-class Watched:
-    """A cluster under a `DurabilityPolicy`, with a node in the test's event loop."""
-
-    def __init__(self, cluster, node):
-        self.cluster, self.node, self.until = cluster, node, node.until
-        self.master, self.sick, *self.others = cluster.servers
-
-    def acknowledges(self, replica):
-        is_on = replica.status(replica.flavour.to_dialect("Rpl_semi_sync_replica_status")) == "ON"
-        return is_on and threads_of(replica)[0] == "Yes"
-
-    async def settle(self, master, *replicas):
-        def is_settled():
-            seen = self.node.seen(master.key)
-            recorded = set(seen.durability.replicas) & {server.key for server in self.cluster.running}
-            is_protected = seen.durability.is_protected and seen.semi_sync_unbroken
-            return is_protected and recorded == {replica.key for replica in replicas}
-
-        await self.until(lambda: is_settled() and all(map(self.acknowledges, replicas)), 40)
-
-    async def commit(self, master):
-        return await asyncio.to_thread(commit, master)
-
-    async def until_advice(self, server, code):
-        def advice():
-            findings = (finding for view in self.node.views() for finding in view.findings)
-            own = (advice_of(found) for found in findings if found.analyzed_instance_key == server.key)
-            return next(own, {}).get(code, "")
-
-        await self.until(advice)
-        return advice()
-
-    def rehearsal(self):
-        master, *replicas = (self.node.seen(server.key) for server in self.cluster.servers)
-        return rehearse(CLUSTER, master, replicas, promotion_policy(self.node.settings))
-
-    async def operate(self, name, server):
-        return await self.node.operations.operate(
-            OperationRequest(name=name, key=server.key), self.node.lease
-        )
-
-
-@contextlib.asynccontextmanager
-async def watched(binary, folder, replicas=2, **settings):
-    with self_healing_cluster(binary, replicas) as cluster:
-        defaults = {
-            "DurabilityPolicy": "lossless",
-            "InstancePollSeconds": 1,
-            "ReplicationCredentialsQuery": cluster.topology.account_query,
-        }
-        async with live_node(cluster.topology, folder, **defaults | settings) as node:
-            setup = Watched(cluster, node)
-            await setup.settle(*cluster.servers)
-            yield setup
 
 
 @pytest.mark.parametrize("sicken", [pytest.param(stop_applier, marks=long), break_applier])
@@ -320,7 +261,8 @@ async def test_a_refusal_names_the_session_that_blocks_the_only_candidate(find, 
 async def test_an_open_transaction_is_named_rather_than_older_idle_connections(mariadbd, tmp_path):
     async with watched(mariadbd, tmp_path, 1, ReasonableReplicationLagSeconds=1) as setup:
         with contextlib.ExitStack() as links:
-            *_pool, report = [links.enter_context(setup.sick.root(60)) for _ in range(5)]
+            *_pool, locker, report = [links.enter_context(setup.sick.root(60)) for _ in range(5)]
+            locker.query("LOCK TABLES app.written READ")  # so that no session is proved to be the blocker
             report.query("BEGIN")
             report.query("SELECT * FROM app.written")
             setup.master.execute("ALTER TABLE app.written COMMENT 'altered'")
