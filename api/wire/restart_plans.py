@@ -27,6 +27,8 @@ class RestartTurn(TypedDict):
     """Why this server may not be restarted now."""
     Obstacle: str
     """Why no server may be restarted while this one is in its current state."""
+    WouldPauseWrites: bool
+    """Whether commits depend on it until its downtime announces the stop, and the policy has reacted."""
     DowntimeReason: str
     SharesHost: bool
     """Whether another known server, in any cluster, has the same host name."""
@@ -117,6 +119,7 @@ def _turn_to_wire(turn: Turn, topology: Topology, readers: ReadVerdicts, hosts: 
         "Note": turn.note,
         "Refusal": turn.refusal,
         "Obstacle": turn.obstacle,
+        "WouldPauseWrites": turn.would_pause_writes,
         "DowntimeReason": server.downtime_reason,
         "SharesHost": hosts[server.key.hostname] > 1,
         "StartedAt": server.started_at,

@@ -13,9 +13,11 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.merging import has_lossless_settings
 
 __all__ = [
+    "STOPPING",
     "UNMANAGED",
     "DurabilityPolicy",
     "has_restarted",
+    "is_about_to_stop",
     "is_excluded_from_automation",
     "is_master_in_service",
     "is_pending_writable",
@@ -24,6 +26,9 @@ __all__ = [
     "reconnect_loses_relay_log",
     "why_cannot_acknowledge",
 ]
+
+STOPPING = " (stopping)"
+"""Ends the reason of a downtime from just before a job stops the server until it has restarted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +115,11 @@ def has_restarted(master: Instance) -> bool:
 def is_excluded_from_automation(server: Instance) -> bool:
     """Return whether an operator has excluded the server from automatic changes."""
     return bool(server.maintenance) or (server.is_downtimed and server.downtime_reason != LOST_IN_RECOVERY)
+
+
+def is_about_to_stop(server: Instance) -> bool:
+    """Return whether a job is stopping the server. If that job dies, its downtime expires."""
+    return server.is_downtimed and server.downtime_reason.endswith(STOPPING)
 
 
 def is_pending_writable(master: Instance) -> bool:

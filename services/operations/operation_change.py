@@ -288,6 +288,7 @@ def _summary_of(plan: Plan, outcome: ChangeResult, failures: str, took: float) -
         failures = "; ".join(filter(None, (failures, plan.warning)))
     elif kind_of(plan.name).is_policy_change:
         main = next((step for step in plan.steps if step.instance != plan.subject), plan.steps[-1])
+        main = plan.steps[-1] if plan.name == Transition.SUSPEND else main
         message = f"{plan.name} of {main.instance} done in {took:.3f} s: {main.what}"
     else:
         message = f"{plan.name} of {plan.subject} done in {took:.3f} s"

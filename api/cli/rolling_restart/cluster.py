@@ -12,6 +12,7 @@ from api.cli.client.following import Follower
 from api.cli.client.http import Api, NoSuchRouteError, choose_api
 from api.cli.client.options import ClientError, Options
 from api.cli.client.printers import key_text
+from services.model.durability_policy import STOPPING
 from services.model.escaping import one_line
 
 __all__ = ["ClusterApi", "Server", "State", "say"]
@@ -36,6 +37,8 @@ class Server:
     refusal: str
     obstacle: str
     downtime_reason: str
+    """The reason without the announcement of a stop."""
+    would_pause_writes: bool
     shares_host: bool
     started_at: int
     is_reachable: bool
@@ -60,6 +63,8 @@ class Server:
     def of(cls, turn: Any) -> Server:
         named = {"host": turn["InstanceKey"]["Hostname"], "port": turn["InstanceKey"]["Port"]}
         named["source"] = key_text(turn["SourceKey"])
+        named["downtime_reason"] = turn["DowntimeReason"].removesuffix(STOPPING)
+        named["would_pause_writes"] = turn.get("WouldPauseWrites", False)
         others = (name for name in cls.__dataclass_fields__ if name not in named)
         return cls(**named, **{name: turn[name.title().replace("_", "")] for name in others})
 

@@ -132,14 +132,16 @@ class RollingRestart:
         with watch.downtime(before):
             watch.until(lambda state: self._why_not_held(state, name), seconds=_SETTLE_SECONDS)
             self._await_readers(before)
-            state = watch.until(
-                lambda state: self._why_not_held(state, name) or self._why_not_now(state, name),
-                seconds=_SETTLE_SECONDS,
-            )
-            before_command = state.server(name)
-            say(f"{name}: {self._command.text_for(before)}")
-            self._command.run(before, self._timeout, watch.glance)
-            watch.until(lambda state: _why_not_restarted(state.server(name), before_command))
+            with watch.stopping():
+                self._await_policy(name)
+                state = watch.until(
+                    lambda state: self._why_not_held(state, name) or self._why_not_now(state, name),
+                    seconds=_SETTLE_SECONDS,
+                )
+                before_command = state.server(name)
+                say(f"{name}: {self._command.text_for(before)}")
+                self._command.run(before, self._timeout, watch.glance)
+                watch.until(lambda state: _why_not_restarted(state.server(name), before_command))
             routed_at = time.monotonic() + _PROXY_SECONDS
             watch.until(comeback.restore)
             grace_ends_at = time.monotonic() + _PROXY_SECONDS
@@ -149,6 +151,18 @@ class RollingRestart:
         say(f"{name}: replicates, and has caught up{acknowledges}")
         if before.serves_reads:
             time.sleep(max(0.0, routed_at - time.monotonic()))
+
+    def _await_policy(self, name: str) -> None:
+        """Wait until commits no longer depend on the server. Failing that, its stop only pauses them."""
+        deadline, why = (
+            time.monotonic() + min(_SETTLE_SECONDS, self._timeout / 2),
+            f"commits depend on {name}",
+        )
+        state = self._watch.until(
+            lambda state: why if state.server(name).would_pause_writes and time.monotonic() < deadline else ""
+        )
+        if state.server(name).would_pause_writes:
+            say(f"  warning: {why}, and will pause for some seconds")
 
     def _await_readers(self, server: Server) -> None:
         count = 0

@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 from api.cli.client.options import ClientError
 from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
+from services.model.durability_policy import STOPPING
 from services.model.server_runs import is_same_run
 
 __all__ = ["MasterFailedError", "Watch"]
@@ -32,6 +33,7 @@ class Watch:
         """The reason of this job's downtimes, which tells them from those of a second job."""
         self._held: Server | None = None
         self._renewed_at = -math.inf
+        self._suffix = ""
 
     def look(self) -> State:
         """Read the cluster, and renew the downtime if that is due. Raises MasterFailedError."""
@@ -46,7 +48,8 @@ class Watch:
         is_missing = held is not None and held.downtime_reason != self.reason
         is_due = is_missing or time.monotonic() - self._renewed_at > _RENEWAL_SECONDS
         if held is not None and is_due and self._may_downtime(held):
-            query = {"owner": self._api.owner, "reason": self.reason, "duration": f"{_DOWNTIME_SECONDS}s"}
+            reason = self.reason + self._suffix
+            query = {"owner": self._api.owner, "reason": reason, "duration": f"{_DOWNTIME_SECONDS}s"}
             self._api.change(f"begin-downtime/{held.path}?{urlencode(query)}")
             self._renewed_at = time.monotonic()
         return state
@@ -92,6 +95,15 @@ class Watch:
             self._held = None
             with suppress(ClientError):  # it expires
                 self.end_downtime(self._api.read(), server.name)
+
+    @contextmanager
+    def stopping(self) -> Iterator[None]:
+        """Announce in the downtime, from the next look on, that the policy cannot count on the server."""
+        self._suffix, self._renewed_at = STOPPING, -math.inf
+        try:
+            yield
+        finally:
+            self._suffix, self._renewed_at = "", -math.inf
 
     def end_downtime(self, state: State, name: str) -> None:
         if (server := state.servers.get(name)) is not None and server.downtime_reason == self.reason:

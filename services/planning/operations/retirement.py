@@ -18,6 +18,8 @@ from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.scheduled_events import stop_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
+from services.planning.semi_sync.planned_stops import steps_before_stop
+from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, SemiSyncOptions
 
@@ -40,10 +42,12 @@ def plan_retirement(
     down = f"{key} is down, so it is not changed: if it starts and replicates again, it is reported"
     warnings = absence.note, _failover_warning(server, master, cluster, policy), "" if is_up else down
     warning = "; ".join(filter(None, warnings))
+    is_last = absence.unprotects and not has_other_writer(master, cluster)
+    first = steps_before_stop(master, cluster) if is_last else []
     return Plan(
         name=RETIRE,
         subject=key,
-        steps=in_sequence(_steps(server, master, cluster)) if is_up else (),
+        steps=in_sequence((*first, *_steps(server, master, cluster))) if is_up else (),
         notes=(
             *([f"{key} is downtimed first, and its readers get time to leave"] if is_up else []),
             f"{key} is then forgotten, and keeps its data",

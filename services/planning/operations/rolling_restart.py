@@ -17,7 +17,8 @@ from services.model.receiver_restarts import lacks_stored_login, unstored_login_
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.eligibility import PromotionPolicy
 from services.planning.operations.memory_tables import restart_effect, restart_notes, why_restart_would_stop
-from services.planning.operations.routine_checks import absence_of, why_unsupported
+from services.planning.operations.routine_checks import Absence, absence_of, why_unsupported
+from services.planning.semi_sync.planned_stops import awaits_suspension
 from services.planning.setup.model import ServerSetup
 
 __all__ = ["Action", "RestartPlan", "Turn", "plan_rolling_restart"]
@@ -39,6 +40,8 @@ class Turn:
     refusal: str
     """Why this server may not be restarted now."""
     note: str
+    would_pause_writes: bool
+    """Whether commits depend on this server until the policy has prepared for its stop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +78,9 @@ def plan_rolling_restart(
         action = (
             Action.DONE if server.key in done else Action.SKIP if server.sql_delay_seconds else Action.RESTART
         )
-        refusal, note = absence_of(server, master, servers, policy) if action is Action.RESTART else ("", "")
+        refusal, note, _ = (
+            absence_of(server, master, servers, policy) if action is Action.RESTART else Absence()
+        )
         turns.append(
             Turn(
                 server=server,
@@ -84,6 +89,7 @@ def plan_rolling_restart(
                 obstacle=_obstacle(server, master, awaits_rejoin=is_deposed and is_resumed),
                 refusal=refusal,
                 note=f"it is delayed by {server.sql_delay_seconds} s" if action is Action.SKIP else note,
+                would_pause_writes=awaits_suspension(server, master, servers, policy.durability),
             )
         )
     refusal = why_unsupported("rolling-restart", servers) or _why_no_successor(master, servers)

@@ -10,6 +10,7 @@ from services.model.plurals import name_list
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.frozen_cluster import is_receiving
 from services.planning.failover.survival import Outcome, predict_commits
+from services.planning.semi_sync.planned_stops import must_prepare_stop
 
 __all__ = ["Absence", "absence_of", "why_unsupported"]
 
@@ -19,10 +20,12 @@ _BACKLOG_BYTES = 256 * 2**20
 
 
 class Absence(NamedTuple):
-    """What the absence of a replica means for the master's commits. Both are empty if it means nothing."""
+    """What the absence of a replica means for the master's commits. It is empty if it means nothing."""
 
     refusal: str = ""
     note: str = ""
+    unprotects: bool = False
+    """Whether the policy must first let the master commit without semi-sync."""
 
 
 def why_unsupported(job: str, servers: Iterable[Instance]) -> str:
@@ -52,6 +55,9 @@ def absence_of(
         return Absence(refusal=f"without {replica.key}, {prediction.detail}: {prediction.fix}")
     if not prediction.detail:
         return Absence()
+    if prediction.fix and must_prepare_stop(replica, master, cluster, policy.durability):  # there is no spare
+        note = f"without {replica.key}, writes continue without semi-sync and automatic failover"
+        return Absence(note=note, unprotects=True)
     return Absence(note=f"without {replica.key}, writes continue {prediction.detail}")
 
 

@@ -39,6 +39,7 @@ from services.planning.semi_sync.cut_off_master import (
     pending_releases,
     with_pending_release,
 )
+from services.planning.semi_sync.planned_stops import steps_before_stop, suspension_steps
 from services.planning.semi_sync.policy_situation import Situation, has_other_writer, is_up, with_replicas
 from services.planning.semi_sync.reconnecting import (
     RETRY_SECONDS,
@@ -128,6 +129,7 @@ class _PolicyPlanner:
         yield from self._release_commits()
         yield from self._make_writable() if self._now.has_rebooted else ()
         yield from () if self._now.is_blocked else joins
+        yield from self._suspend_before_stop()
         yield from self._release_by_position()
         yield from self._remove_replicas()
         if not self._now.is_blocked and self._master.is_last_check_valid:
@@ -307,15 +309,13 @@ class _PolicyPlanner:
         if is_needed and is_allowed and not self._now.reliable:
             yield self._suspend()
 
+    def _suspend_before_stop(self) -> Iterator[Plan]:
+        is_due = self._now.is_last_leaving and self._now.waits and not self._now.wanted
+        if is_due and not has_other_writer(self._master, self._cluster):
+            yield self._plan(Transition.SUSPEND, *steps_before_stop(self._master, self._cluster))
+
     def _suspend(self) -> Plan:
-        return self._plan(
-            Transition.SUSPEND,
-            self._confirm_blocked(),
-            self._record_step(replace(self._record, protection=Protection.SUSPENDED)),
-            step(
-                self._master, StepKind.SEMI_SYNC_SOURCE_OFF, "disable semi-sync, and commit without replicas"
-            ),
-        )
+        return self._plan(Transition.SUSPEND, self._confirm_blocked(), *suspension_steps(self._master))
 
     def _protect(self) -> Iterator[Plan]:
         master, record, full = self._master, self._record, configured_wait_count(self._master)

@@ -9,6 +9,7 @@ from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import (
     DurabilityPolicy,
     has_restarted,
+    is_about_to_stop,
     is_excluded_from_automation,
     is_pending_writable,
     is_unprotected,
@@ -25,6 +26,7 @@ from services.planning.semi_sync.cut_off_master import (
     count_possible_acknowledgers,
     without_needless_releases,
 )
+from services.planning.semi_sync.planned_stops import must_prepare_stop
 from services.planning.semi_sync.replica_selection import (
     configured_wait_count,
     eligible_semi_sync_replicas,
@@ -81,6 +83,13 @@ class Situation:
         )
         self.available = self._count_available()
         self.is_blocked = self.waits and self.available < self.count
+        self._stopping = {peer.key for peer in self.direct if policy.may_continue and is_about_to_stop(peer)}
+        self.is_last_leaving = not self.is_paused and any(
+            must_prepare_stop(peer, master, cluster, policy)
+            for peer in self.direct
+            if peer.key in self._stopping
+        )
+        """Whether planned work is about to stop the only replica that acknowledges."""
         self.wanted = self._choose_replicas()
         self.reliable = [replica for replica in self.wanted if is_acknowledging(replica)]
 
@@ -106,10 +115,11 @@ class Situation:
         master, policy = self._master, self._policy
         if not master.semi_sync_available:
             return []
-        is_urgent = self.is_blocked or self.has_rebooted
+        is_urgent = self.is_blocked or self.has_rebooted or self.is_last_leaving
         ready = [
             replica
             for replica in self.direct
+            if replica.key not in self._stopping
             if is_acknowledging(replica)
             or (
                 is_receiving(replica)

@@ -54,10 +54,11 @@ def starts_of(servers):
 class RunningJob:
     """A rolling restart whose command waits at a gate, so that a test can act in the middle of the job."""
 
-    def __init__(self, cluster, folder, *options):
+    def __init__(self, cluster, folder, *options, closes_gate=False):
         _confirm_read_only_start(cluster)
         self._cluster, self._folder = cluster, folder
         gate = f"touch {folder}/reached-{{port}}; until [ -e {folder}/open ]; do sleep 0.05; done"
+        gate += f"; rm {folder}/open" if closes_gate else ""
         words = "--command", f"{gate}; {restart_command(cluster)}", "--timeout", "90", "-U", cluster.node.url
         self._log = folder / "job.log"
         with self._log.open("w") as log:
