@@ -55,6 +55,10 @@ TEMPLATES = {
         "deploy/haproxy/routing.cfg",
         "HAProxy configuration that routes clients to the master and the readers",
     ),
+    "haproxy-reload": Template("deploy/haproxy/reload", "script that keeps the writer when HAProxy reloads"),
+    "haproxy-systemd": Template(
+        "deploy/haproxy/reload.conf", "settings for HAProxy's unit that use that script"
+    ),
     "haproxy-mysql-check": Template(
         "deploy/haproxy/mysql-check.cfg", "HAProxy health check that logs in to MySQL 8 and newer"
     ),

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections.abc import Mapping
+import signal
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import pytest
@@ -45,7 +46,7 @@ def _documented_section(listener: str) -> str:
 class HAProxyProcess:
     """A running HAProxy, whose configuration ``text`` listens on ``port``."""
 
-    def __init__(self, folder: Path, name: str, text: str, port: int) -> None:
+    def __init__(self, folder: Path, name: str, text: str, port: int, flags: Sequence[str] = ()) -> None:
         program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin")
         if program is None:
             if os.environ.get("CI") == "true":
@@ -56,7 +57,7 @@ class HAProxyProcess:
         file = folder / f"{name}.cfg"
         file.write_text(text)
         self._process = spawn(
-            [program, "-f", str(file), "-db"], log=self._log, directory=folder, die_with_parent=True
+            [program, "-f", str(file), "-db", *flags], log=self._log, directory=folder, die_with_parent=True
         )
         try:
             wait_until(
@@ -68,6 +69,10 @@ class HAProxyProcess:
             raise
 
     @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    @property
     def _is_running(self) -> bool:
         return self._process.poll() is None
 
@@ -77,7 +82,7 @@ class HAProxyProcess:
 
     def stop(self) -> None:
         if self._is_running:
-            self._process.kill()
+            os.killpg(self.pid, signal.SIGKILL)  # with the workers, if it is a master process
         self._process.wait(10)
 
 

@@ -23,11 +23,11 @@ def create_check_account(cluster):
 class LocalHAProxy(HAProxyProcess):
     """``ports`` maps each port of the configuration to the one that is used."""
 
-    def __init__(self, folder, text):
+    def __init__(self, folder, text, flags=()):
         self.ports = ports = defaultdict(free_port)
         own = r"(?<=bind :)\d+|(?<=127.0.0.1:)330[58]\b|(?<=agent-port )3308"
         text = re.sub(own, lambda port: str(ports[int(port[0])]), text).replace("bind :", "bind 127.0.0.1:")
-        super().__init__(folder, f"haproxy-{ports[3306]}", text, ports[3306])
+        super().__init__(folder, f"haproxy-{ports[3306]}", text, ports[3306], flags)
 
 
 @contextmanager

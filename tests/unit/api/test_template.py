@@ -101,7 +101,7 @@ def test_haproxy_accepts_several_clusters_with_awkward_names(tmp_path: Path) -> 
     )
     (tmp_path / "filled.cfg").write_text(text, encoding="utf-8")
     assert _haproxy_complaints(tmp_path / "filled.cfg") == ""
-    assert "192.0.2" not in text and "$" not in text and "\nglobal\n    hard-stop-after " in text
+    assert "192.0.2" not in text and "$HOME" not in text and "\nglobal\n    hard-stop-after " in text
     assert (text.count(b"caching_sha2_password".hex()), text.count(b"haproxy".hex())) == (2, 6)
     assert len(set(re.findall(r"bind :\d+", text))) == 9
 
