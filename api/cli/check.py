@@ -204,6 +204,7 @@ def _step_to_wire(step: SetupStep) -> dict[str, Any]:
         "Lines": list(step.lines),
         "Expected": step.expected,
         "Cost": step.cost,
+        "IsOptional": step.is_optional,
     }
 
 
@@ -267,9 +268,10 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
         title = name if alias == name else f"{alias} ({name})"
         yield f"{title}, {pluralize(cluster['CountInstances'], 'server')}"
         yield f"  if the master died: {cluster['Summary']}"
+        has_fixes = any(not step["IsOptional"] for step in cluster["Plan"])
         for problem in cluster["Problems"]:
             yield f"  problem: {problem['Message']}"
-            is_planned = problem["IsPlanned"] and (cluster["Plan"] or cluster["PlanLimit"])
+            is_planned = problem["IsPlanned"] and (has_fixes or cluster["PlanLimit"])
             yield from (f"    fix: {fix}" for fix in (["see the plan"] if is_planned else problem["Fixes"]))
         yield from (f"  note: {note}" for note in cluster["Notes"])
         yield from _plan_lines(cluster)
@@ -305,7 +307,7 @@ def _plan_lines(cluster: dict[str, Any]) -> Iterator[str]:
     stated = {""}
     for number, step in enumerate(cluster["Plan"], 1):
         where = f"on {', '.join(step['Servers'])}: " if step["Servers"] else ""
-        yield f"    {number}. {where}{step['Text']}"
+        yield f"    {number}. {where}{step['Text']}{' (optional)' if step['IsOptional'] else ''}"
         end = ";" if Action(step["Action"]) in _SQL_ACTIONS else ""
         yield from (f"         {line}{end}" for line in step["Lines"])
         if step["Cost"] not in stated:

@@ -12,6 +12,7 @@ from services.integrations.proxies.login_check import why_check_fails
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Connection, Row
+from services.mysql.dialect import dialect_for, modern_columns
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.privileges import (
     MYSQL_READS,
@@ -24,6 +25,7 @@ from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
 from services.planning.setup.configuration import CREDENTIALS_QUERY, CREDENTIALS_TABLE, missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
+from services.planning.setup.precautions import precaution_notes
 from services.planning.setup.proxy_account import check_account_steps, uses_sha2_check
 from services.policies.features import rebuild_features, rewind_features
 from services.policies.polling import login
@@ -97,7 +99,11 @@ async def read_setup_plan(
         steps=[*steps, *plan_setup(own, replicas, goal), *await _proxy_steps(own, servers, settings)],
         policy_problem=why_policy_would_block(own, replicas, goal),
         adds_continue="OnLastReplicaLost" in keys,
-        notes=[*plan.notes, *_mode_notes(master, goal, adds_policy="DurabilityPolicy" in keys)],
+        notes=[
+            *plan.notes,
+            *_mode_notes(master, goal, adds_policy="DurabilityPolicy" in keys),
+            *precaution_notes(own, replicas),
+        ],
     )
 
 
@@ -148,8 +154,11 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
             origins = await _select(connection, _UNCHANGED_MARIADB if server.is_mariadb else _UNCHANGED_MYSQL)
             uses_table = settings.ReplicationCredentialsQuery == CREDENTIALS_QUERY
             has_row = uses_table and bool(await _select(connection, f"SELECT 1 FROM {CREDENTIALS_TABLE}"))  # noqa: S608
+            channels = await _select(connection, dialect_for(version).channels)
     except MySQLError:
         return None
+    channel = modern_columns(channels[0]) if channels else {}
+    seconds, count = (channel.get(name) for name in ("Connect_Retry", "Source_Retry_Count"))
     return ServerSetup(
         server,
         variables,
@@ -159,6 +168,8 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
         has_replica_role=any(row["Value"] in ("IDLE_SLAVE", "ACTIVE_SLAVE") for row in role),
         account=account,
         has_credentials_row=has_row,
+        connect_retry=None if seconds is None else int(seconds),
+        retry_count=None if count is None else int(count),
     )
 
 

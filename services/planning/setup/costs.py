@@ -30,6 +30,12 @@ BOOTS_READ_ONLY = "after a restart, the master takes no writes until orchestray 
 EVENTS = "after a restart, scheduled events run only with MoveScheduledEvents, or once you start them"
 CREDENTIALS = "any account with SELECT on that table can read the replication password"
 CHECK_ACCOUNT = "any host can log in with it, though without privileges, unless you replace % by the proxies"
+CONNECT_ERRORS = "a host that keeps aborting its handshakes is practically never blocked"
+RETRIES = "more lines in the replica's error log while its source is unreachable"
+MYSQL_RETRIES = f"{RETRIES}; send the statements together, as commits may wait while the IO thread is stopped"
+MARIADB_RETRIES = (
+    f"{RETRIES}; it gives up after 3 days, so skip this if its option file lowers master_retry_count"
+)
 OF_KEY = {
     "CloseConnectionsAfterTakeover": "a takeover also ends the reports and backups on the old master",
     "RejoinByRewind": "orchestray's account can write to any table, and a rewind deletes the binary logs",

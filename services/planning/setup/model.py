@@ -38,6 +38,8 @@ class SetupStep:
     lines: tuple[str, ...] = ()
     expected: str = ""
     cost: str = ""
+    is_optional: bool = False
+    """Whether it is a precaution, which fixes no problem."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,6 +77,10 @@ class ServerSetup:
     """The quoted name of orchestray's account."""
     has_credentials_row: bool = False
     """Whether that account can read a row from the recommended credentials table."""
+    connect_retry: int | None = None
+    """The seconds between a replica's attempts to reconnect."""
+    retry_count: int | None = None
+    """The number of those attempts, if the server shows it."""
     memory_tables: MemoryTables = field(default_factory=MemoryTables)
     """It is read only for a rolling restart."""
 
@@ -193,6 +199,7 @@ def merge_steps(steps: Sequence[SetupStep]) -> list[SetupStep]:
     merged: list[SetupStep] = []
     for step in steps:
         is_same = merged and (merged[-1].text, merged[-1].lines) == (step.text, step.lines)
+        is_same = is_same and merged[-1].is_optional == step.is_optional
         earlier = merged.pop().servers if is_same else ()
         merged.append(replace(step, servers=(*earlier, *step.servers)))
     return merged

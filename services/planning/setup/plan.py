@@ -26,6 +26,7 @@ from services.planning.setup.configuration import (
 )
 from services.planning.setup.gtid import gtid_steps
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep, merge_steps
+from services.planning.setup.precautions import precaution_steps
 
 __all__ = ["grant_steps", "plan_setup", "why_no_plan", "why_policy_would_block"]
 
@@ -122,11 +123,13 @@ class _Planner:
         semi_sync = list(self._restarts_and_semi_sync())
         first, last = list(self._first_keys()), list(self._other_keys())
         has_leftovers = any(map(self._enabled_at_boot, self._servers))
+        # They precede semi-sync, which would make commits wait while a replica is stopped.
+        precautions = precaution_steps(self._master, self._replicas)
         if not (self._adds_policy or online or semi_sync or self._risks or has_leftovers):
-            return [*starts, *first, *last, *self._spare_advice()]
+            return [*starts, *first, *precautions, *last, *self._spare_advice()]
         lasting = [*self._lasting_settings(), *self._option_files(), *self._removals(self._replicas)]
         ending = [*self._last_steps(), *self._spare_advice()]
-        return [*starts, *first, *online, *lasting, *semi_sync, *last, *ending]
+        return [*starts, *first, *online, *lasting, *precautions, *semi_sync, *last, *ending]
 
     def _first_keys(self) -> Iterator[SetupStep]:
         """Come first, because a policy that is already set starts to block once the plugins are there."""
