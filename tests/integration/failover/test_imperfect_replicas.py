@@ -242,7 +242,7 @@ async def test_force_promotes_a_replica_that_cannot_apply_its_relay_log(make_wor
     (only,) = harness.replicas
     harness.write(1)
     wait_until(lambda: harness.rows(only) == {1})
-    with harness.block_applier(only):
+    with harness.block_applier(only, "FLUSH TABLES WITH READ LOCK"):  # its holder is never killed
         harness.write(2)
         await kill_master(harness)
         assert "--accept-loss" in (await harness.recover()).refusal.way
