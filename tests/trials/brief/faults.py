@@ -16,7 +16,7 @@ from tests.trials.brief.judge import Period
 from tests.trials.brief.scenario import BriefFault, Kind
 from tests.trials.brief.site import BriefSite
 from tests.trials.console import give_cpu_share
-from tests.trials.scenario import NODE
+from tests.trials.scenario import MASTER, NODE
 
 _STOP_SECONDS = 10  # a service manager then kills the server
 _REJECT = (
@@ -34,6 +34,7 @@ def start_node(node: ChaosNode) -> None:
 class Faults:
     def __init__(self, site: BriefSite, node: ChaosNode, note: Callable[[str], None]) -> None:
         self.in_effect: list[tuple[BriefFault, Period]] = []
+        self.master_shutdown: float | None = None
         self._site, self._node, self._note = site, node, note
         self._lasting: list[ExitStack] = []
 
@@ -60,6 +61,8 @@ class Faults:
             self._lasting.pop().close()
 
     def _inject_and_end(self, fault: BriefFault, undo: ExitStack) -> None:
+        if fault.stops(MASTER):
+            self.master_shutdown = time.monotonic()
         self._inject(fault, undo)
         self._end_when_due(fault, undo)
 

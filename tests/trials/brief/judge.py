@@ -31,6 +31,8 @@ class BriefEvidence:
     scenario: BriefScenario
     in_effect: list[tuple[BriefFault, Period]] = field(default_factory=list)
     """The time for which each fault was certainly in effect."""
+    master_shutdown: float | None = None
+    """When a clean shutdown of the master began."""
     faults_ended: float = 0
     """When the last fault had ended, restarted servers were reachable, and the node was the leader."""
     watched_until: float = 0
@@ -172,13 +174,15 @@ def _two_writers(evidence: BriefEvidence) -> Iterator[str]:
 
 
 def _unreplicated_commits(evidence: BriefEvidence) -> Iterator[str]:
-    scenario = evidence.scenario
+    """MySQL's own shutdown confirms its waiting commits. `_lost_writes` still requires them to survive."""
+    scenario, shutdown = evidence.scenario, evidence.master_shutdown
+    until = shutdown if shutdown is not None and scenario.flavour == "mysql" else float("inf")
     for fault, period in evidence.in_effect if scenario.last_replica == "block" else ():
         if all(fault.stops(name) or (name, MASTER) in fault.links for name in scenario.replicas):
             count = sum(
                 write.server == MASTER
                 and write.sent > period.began + _IN_FLIGHT_SECONDS
-                and write.acknowledged < period.ended
+                and write.acknowledged < min(period.ended, until)
                 for write in _acknowledged(evidence)
             )
             if count:

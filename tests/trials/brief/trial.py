@@ -132,6 +132,7 @@ class BriefTrial:
     def _play(self) -> None:
         evidence, crowd = self._evidence, self._crowd
         self._faults.play()
+        evidence.master_shutdown = self._faults.master_shutdown
         evidence.faults_ended, evidence.in_effect = time.monotonic(), self._faults.in_effect
         self._note("the faults have ended")
         has_resumed = self._await_steady_writes()
