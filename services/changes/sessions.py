@@ -123,13 +123,16 @@ class Sessions:
 
     async def use_spare(self, key: InstanceKey) -> None:
         """Prefer the spare connection to a server that is filling up. `close` keeps it as the spare."""
+        if self._spare is None or not self._spare.is_wanted(key):
+            return
         session = await self._session_from(self._spare, key, self._timing.statement)
         self._kept[key] = session is not None
         if session is not None:
             self._open[key] = session
 
-    def is_on_spare(self, key: InstanceKey) -> bool:
-        return self._kept.get(key, False)
+    def is_new_spare(self, key: InstanceKey) -> bool:
+        """Return whether the session has a new connection, which is to be kept."""
+        return self._kept.get(key) is False
 
     async def on_busy_server(self, server: Instance) -> FencedSession:
         """Return a session on a server whose thread pool may be full, if necessary at its admin port."""

@@ -179,11 +179,10 @@ class CommitWaits:
         env.state.names.update(alias_map(view.instances))
         env.sessions.register_instances(view.instances)
         try:
-            failures = await Executor(env).run(steps)
+            return await Executor(env).run(steps)
         except (StepFailedError, LeaseEndedError) as error:
             _log.debug("attempt ended", cluster=view.cluster.name, reason=str(error))
             return {}
-        return failures
 
     def _needs_clearing(self, server: Instance) -> bool:
         if not may_block_hosts(server) or is_excluded_from_automation(server):

@@ -54,6 +54,9 @@ class StandbyConnections:
         finally:
             self._is_opening = False
 
+    def is_wanted(self, key: InstanceKey) -> bool:
+        return key in self._wanted
+
     def take(self, key: InstanceKey, login: Login) -> Connection | None:
         """Hand the server's idle connection over to the caller. It may have been dropped unnoticed."""
         return self._idle.pop(key, None) if login == self._login else None

@@ -38,7 +38,7 @@ _ATTEMPTS = 4
 async def reconnect_receiver(step: Step, env: Environment) -> None:
     """Restart an IO thread that waits for its next attempt, or receives nothing."""
     master, replica = await env.sessions.on(step.source), await env.sessions.on(step.instance)
-    if not env.sessions.is_on_spare(step.source):
+    if env.sessions.is_new_spare(step.source):
         await leave_reserved_connection(step, env, master)
     if why := await _why_leave_alone(step, env, master, replica):
         remark(f"not restarted: {why}")

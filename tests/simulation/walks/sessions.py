@@ -58,6 +58,8 @@ class Session:
 
     async def read_all(self, *statements: str) -> list[Rows]:
         host = await self._steps.reach(self.key)
+        if "innodb_trx" in statements[0]:  # no simulated session holds a lock
+            return [[{"user": ""}] if "USER()" in part else [] for part in statements[0].split("; ")]
         return [self._answer(host, statement) for statement in statements]
 
     def _answer(self, host: Host, statement: str) -> Rows:
@@ -74,7 +76,7 @@ class Session:
         if "Max_used_connections" in statement:
             return [{"Value": CLIENTS}]
         if statement == "SHOW PROCESSLIST":
-            return []  # no simulated session holds a lock
+            return []
         assert statement.startswith("SHOW BINLOG EVENTS"), f"the simulation cannot answer {statement}"
         number = int(statement.split(".")[1][:6])
         earlier = host.earlier_logs[number - 2 : number - 1]
