@@ -78,7 +78,7 @@ async def reconnect(
     *,
     is_urgent: bool = False,
     step: str = "witness",
-    before_start: Callable[[], Awaitable[object]] | None = None,
+    may_start: Callable[[], Awaitable[bool]] | None = None,
 ) -> None:
     """Restart the IO thread with a network timeout of ``net_timeout`` seconds, so that it reconnects."""
     await set_net_timeout(session, net_timeout, step=step)
@@ -94,9 +94,8 @@ async def reconnect(
     await session.act(dialect.stop_receiver, step=step, timeout=_STOP_SECONDS)
     if restore:  # sent separately, because the STOP can outlast the raft lease on which its guard is based
         await session.act(restore, step=step)
-    if not await start_would_discard(session):  # the SQL thread may have stopped meanwhile
-        if before_start is not None:
-            await before_start()
+    # The SQL thread may have stopped meanwhile.
+    if not await start_would_discard(session) and (may_start is None or await may_start()):
         await session.act(dialect.start_receiver, step=step, timeout=_STOP_SECONDS)
 
 

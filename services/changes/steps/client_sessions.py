@@ -18,6 +18,7 @@ __all__ = [
     "kill_client_sessions",
     "kill_dump_threads",
     "kill_sessions",
+    "kill_threads",
     "kill_waiting_writers",
     "list_clients",
 ]
@@ -81,7 +82,7 @@ async def kill_client_sessions(session: FencedSession, *, step: str) -> frozense
 async def kill_dump_threads(session: FencedSession, *, step: str) -> list[str]:
     """Disconnect the readers of the binary log, and return their accounts."""
     rows = [row for row in await session.read(_SESSIONS) if str(row["Command"]).startswith("Binlog Dump")]
-    await _kill(session, (int(row["Id"]) for row in rows), step)
+    await kill_threads(session, (int(row["Id"]) for row in rows), step)
     return [f"{row['User']}@{row['Host']}" for row in rows]
 
 
@@ -89,7 +90,7 @@ async def kill_sessions(session: FencedSession, clients: Iterable[Client], *, st
     """Kill idle connections last: their locks keep the waiting statements from committing meanwhile."""
     ordered = sorted(clients, key=lambda client: (client.is_idle, client.id))
     if not session.dialect.mariadb:
-        await _kill(session, (client.id for client in ordered), step)
+        await kill_threads(session, (client.id for client in ordered), step)
     elif ordered:
         await session.act(_kill_with_commits_last(ordered), step=step)
 
@@ -112,7 +113,7 @@ def _kill_with_commits_last(clients: Sequence[Client]) -> str:
     )
 
 
-async def _kill(session: FencedSession, thread_ids: Iterable[int], step: str) -> None:
+async def kill_threads(session: FencedSession, thread_ids: Iterable[int], step: str) -> None:
     for thread_id in thread_ids:
         try:
             await session.act(f"KILL {thread_id}", step=step)

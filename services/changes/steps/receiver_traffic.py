@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import suppress
 
 from services.changes.steps.relay_logs import channel_of, is_applier_behind, read_position
 from services.mysql.column_values import named_values
 from services.mysql.connection import Row
+from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 
 __all__ = ["OBSERVE_SECONDS", "is_silent"]
@@ -22,6 +24,10 @@ _STATEMENT_BYTES, _LOGIN_BYTES = 400, 3000
 """The counter includes what clients send, for which these allowances are made."""
 _MAX_ALLOWANCE = 40_000
 """A larger one could hide an event that arrives over a slow network."""
+_QUEUEING = (
+    "SELECT CHANNEL_NAME AS name, QUEUEING_TRANSACTION AS queueing "
+    "FROM performance_schema.replication_connection_status"
+)
 _AWAITS_EVENT = re.compile(r"Waiting for \w+ to send event")
 
 
@@ -36,7 +42,17 @@ async def is_silent(replica: FencedSession) -> bool:
     if last is None or read_position(last) != read_position(first):
         return False
     allowance = _STATEMENT_BYTES * grown["questions"] + _LOGIN_BYTES * grown["connections"]
-    return not is_applier_behind(last) or grown["bytes_received"] <= min(allowance, _MAX_ALLOWANCE)
+    if not is_applier_behind(last) or grown["bytes_received"] <= min(allowance, _MAX_ALLOWANCE):
+        return True
+    return await _is_between_transactions(replica, last)
+
+
+async def _is_between_transactions(replica: FencedSession, channel: Row) -> bool:
+    """Return False if that is unknown. Only MySQL's Performance Schema shows it, from 8.0 on."""
+    with suppress(StatementError):
+        rows = [] if replica.dialect.mariadb else await replica.read(_QUEUEING)
+        return any(row["name"] == channel["Channel_Name"] and not row["queueing"] for row in rows)
+    return False
 
 
 async def _reading_channel(replica: FencedSession) -> Row | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 
 from services.changes.environment import Environment
 from services.changes.failover.witness_receiver import reconnect, watch
@@ -11,7 +10,7 @@ from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.ahead_of_log import is_ahead
-from services.changes.steps.blocked_replicas import check_no_waiting_stop
+from services.changes.steps.client_sessions import kill_threads
 from services.changes.steps.connection_room import are_commits_stuck, leave_reserved_connection, make_room
 from services.changes.steps.host_cache import flush_hosts
 from services.changes.steps.receiver_traffic import OBSERVE_SECONDS, is_silent
@@ -31,7 +30,12 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
 _CONNECT_SECONDS = 1.0
+_DUMP_START_SECONDS = 0.1
 _ATTEMPTS = 4
+_STOPS = (
+    "SHOW {} STATUS WHERE Variable_name IN "
+    "('Com_replica_stop', 'Com_slave_stop', 'Com_stop_slave', 'Com_stop_all_slaves')"
+)
 
 
 @implements(StepKind.RECONNECT_RECEIVER)
@@ -40,25 +44,37 @@ async def reconnect_receiver(step: Step, env: Environment) -> None:
     master, replica = await env.sessions.on(step.source), await env.sessions.on(step.instance)
     if env.sessions.is_new_spare(step.source):
         await leave_reserved_connection(step, env, master)
+    await _kill_replaced_dump_threads(step, env, master)
+    stops = await _count_foreign_stops(replica)
     if why := await _why_leave_alone(step, env, master, replica):
         remark(f"not restarted: {why}")
         return
-    await check_no_waiting_stop(step, replica)
     channel: Row = {}
-    for _ in range(_ATTEMPTS):
+
+    async def may_start() -> bool:
         # Room is made only for a replica that has just been refused, because clients take what it does not.
-        errno = int(channel.get("Last_IO_Errno") or 0)
-        if errno == HOST_BLOCKED:
-            await flush_hosts(step, env, master)
-        room = partial(make_room, step, env, master) if errno == TOO_MANY_CONNECTIONS else None
+        if int(channel.get("Last_IO_Errno") or 0) == TOO_MANY_CONNECTIONS:
+            await make_room(step, env, master)
+        # MySQL takes seconds to stop a thread that is connecting, so a person's STOP can overlap with ours.
+        return await _count_foreign_stops(replica) == stops
+
+    for _ in range(_ATTEMPTS):
         async with env.cluster.restarting_receiver(replica) as net_timeout:
-            await reconnect(replica, net_timeout, step=str(step.number), before_start=room)
+            await reconnect(replica, net_timeout, step=str(step.number), may_start=may_start)
         await watch(replica, _CONNECT_SECONDS, was_restarted=True)
         channel = await channel_of(replica) or {}
-        if channel.get("Replica_IO_Running") in ("Yes", "Preparing"):
+        state, errno = channel.get("Replica_IO_Running", "No"), int(channel.get("Last_IO_Errno") or 0)
+        if state in ("Yes", "Preparing"):
             env.state.reconnected.add(step.instance)
+            if master.dialect.mariadb:
+                await asyncio.sleep(_DUMP_START_SECONDS)
+                await _kill_replaced_dump_threads(step, env, master)
             return
-        if int(channel.get("Last_IO_Errno") or 0) not in (TOO_MANY_CONNECTIONS, HOST_BLOCKED):
+        if state == "No" and await _count_foreign_stops(replica) != stops:
+            raise StepFailedError(step, "another session has stopped its replication, so it stays stopped")
+        if errno == HOST_BLOCKED:
+            await flush_hosts(step, env, master)
+        elif errno != TOO_MANY_CONNECTIONS:
             break
     if int(channel.get("Last_IO_Errno") or 0) in LOGIN_ERRNOS:
         await env.cluster.record_failed_reconnect(step.instance)
@@ -73,6 +89,8 @@ async def _why_leave_alone(
     first = await channel_of(replica) or {}
     if why := await _why_working(first, master, replica):
         return why
+    if any(str(row["State"]).startswith("Killing ") for row in await replica.read("SHOW PROCESSLIST")):
+        return "another session is stopping its replication"
     channel, executed = await channel_and_executed(replica)
     if channel is None or source_of(channel, env) != step.source or channel["Replica_IO_Running"] == "No":
         return "it was stopped or moved"
@@ -116,3 +134,22 @@ async def _has_slow_login(master: FencedSession) -> bool:
         return False
     await asyncio.sleep(OBSERVE_SECONDS)
     return bool(pending & await logins())
+
+
+async def _count_foreign_stops(replica: FencedSession) -> int:
+    """Return a number that grows whenever another session begins a STOP REPLICA."""
+    results = await replica.read_all(_STOPS.format("GLOBAL"), _STOPS.format("SESSION"))
+    total, own = (sum(int(row["Value"]) for row in rows) for rows in results)
+    return total - own
+
+
+async def _kill_replaced_dump_threads(step: Step, env: Environment, master: FencedSession) -> None:
+    """MariaDB sends a replica nothing until its earlier dump thread has exited, which can wait for TCP."""
+    if master.dialect.mariadb:
+        user = env.state.before[step.instance].replication_user
+        rows = (
+            row for row in await master.read("SHOW PROCESSLIST") if row["User"] == user and not row["Info"]
+        )
+        await kill_threads(
+            master, [int(row["Id"]) for row in rows if row["Command"] == "Killed"], str(step.number)
+        )

@@ -49,6 +49,7 @@ async def release_writes(step: Step, env: Environment) -> None:
     if step.source != NO_KEY and await reconnect_if_ahead(on_replica, env):
         return
     if master.dialect.mariadb and await _can_reconnect(on_replica, env):
+        await _check_applier(on_replica, env, await env.sessions.on(step.source))
         await env.decide(step, "by position")
         try:
             await use_position(on_replica, env)

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from services.cluster_record.lost_data import describe_data_loss
+from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.model.channel import OFFLINE_ERRNOS
 from services.model.coordinates import IncomparableCoordinatesError
@@ -394,6 +394,9 @@ class _PolicyPlanner:
 
 
 def _has_received_all(replica: Instance, master: Instance) -> bool:
+    logged = master.commit_wait.executed if master.commit_wait is not None else ""
+    if logged and parse_gtids_for(master, logged) - transactions_on(replica, master):
+        return False  # on MariaDB, the position below is from before the wait
     try:
         return replica.read_coordinates >= master.self_coordinates
     except IncomparableCoordinatesError:  # waiting commits can hide a MariaDB master's position

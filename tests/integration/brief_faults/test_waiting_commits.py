@@ -201,7 +201,7 @@ def test_stopped_threads_refused_passwords_and_pauses_are_left_alone(server_bina
 
 @pytest.mark.parametrize("has_readers", [False, True])
 def test_a_replica_that_needs_a_minute_for_one_event_gets_it(server_binary, has_readers):
-    with firewalled_cluster(server_binary, 1, max_allowed_packet="64M") as cluster:
+    with firewalled_cluster(server_binary, 1, max_allowed_packet="64M", performance_schema="ON") as cluster:
         master, replica = cluster.servers
         master.execute("CREATE TABLE app.large (id INT PRIMARY KEY, payload LONGBLOB)")
         cluster.start_node().wait_settled()
@@ -247,3 +247,31 @@ def test_a_wait_is_noticed_although_mysql_keeps_logging_new_commits(mysqld):
         with cut_off(master):
             cluster.node.wait_for_log("is retried every few seconds", 5)
         assert_resumes(cluster, master, "500")
+
+
+def test_a_stop_that_overlaps_with_the_policys_own_is_not_undone(mysqld):
+    with firewalled_cluster(mysqld, 1) as cluster:
+        master, replica = cluster.servers
+        start_crowd(cluster)
+        with cut_off(master, "drop"):
+            cluster.node.wait_for_log("is retried every few seconds")
+            cluster.until(
+                lambda: any("IO_THREAD" in str(row["Info"]) for row in replica.query("SHOW PROCESSLIST"))
+            )
+            replica.execute("STOP REPLICA IO_THREAD")
+        assert cluster.writers.are_blocked_for(8)
+        assert channel(replica)["Replica_IO_Running"] == "No"
+
+
+def test_a_replica_whose_sql_thread_waits_for_a_lock_is_reconnected(server_binary):
+    with firewalled_cluster(server_binary, 1) as cluster:
+        master, replica = cluster.servers
+        start_crowd(cluster)
+        with replica.root(120) as dump:
+            dump.query("LOCK TABLES app.written READ")
+            cluster.wait_for_write()
+            with cut_off(master, "drop"):
+                assert cluster.writers.are_blocked_for(16)
+            cluster.wait_for_write(RESUME_SECONDS)
+            assert not cluster.operations("release-commits")
+        assert_resumes(cluster, master)
