@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 
 from services.changes.environment import Environment
 from services.changes.failover.witness_receiver import reconnect, watch
 from services.changes.journal.recovery_record import remark
+from services.changes.stale_dump_threads import find_dump_threads
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.ahead_of_log import is_ahead
@@ -23,14 +25,15 @@ from services.changes.steps.relay_logs import (
 )
 from services.changes.steps.source_names import source_of
 from services.model.channel import HOST_BLOCKED, LOGIN_ERRNOS, TOO_MANY_CONNECTIONS, is_transient_error
+from services.model.instance import Instance, ThreadState
 from services.model.quoted_statements import without_passwords
+from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Row
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
 _CONNECT_SECONDS = 1.0
-_DUMP_START_SECONDS = 0.1
 _ATTEMPTS = 4
 _STOPS = (
     "SHOW {} STATUS WHERE Variable_name IN "
@@ -44,7 +47,6 @@ async def reconnect_receiver(step: Step, env: Environment) -> None:
     master, replica = await env.sessions.on(step.source), await env.sessions.on(step.instance)
     if env.sessions.is_new_spare(step.source):
         await leave_reserved_connection(step, env, master)
-    await _kill_replaced_dump_threads(step, env, master)
     stops = await _count_foreign_stops(replica)
     if why := await _why_leave_alone(step, env, master, replica):
         remark(f"not restarted: {why}")
@@ -55,6 +57,8 @@ async def reconnect_receiver(step: Step, env: Environment) -> None:
         # Room is made only for a replica that has just been refused, because clients take what it does not.
         if int(channel.get("Last_IO_Errno") or 0) == TOO_MANY_CONNECTIONS:
             await make_room(step, env, master)
+        elif master.dialect.mariadb:
+            await _kill_old_dump_threads(step, env, master)
         # MySQL takes seconds to stop a thread that is connecting, so a person's STOP can overlap with ours.
         return await _count_foreign_stops(replica) == stops
 
@@ -66,9 +70,6 @@ async def reconnect_receiver(step: Step, env: Environment) -> None:
         state, errno = channel.get("Replica_IO_Running", "No"), int(channel.get("Last_IO_Errno") or 0)
         if state in ("Yes", "Preparing"):
             env.state.reconnected.add(step.instance)
-            if master.dialect.mariadb:
-                await asyncio.sleep(_DUMP_START_SECONDS)
-                await _kill_replaced_dump_threads(step, env, master)
             return
         if state == "No" and await _count_foreign_stops(replica) != stops:
             raise StepFailedError(step, "another session has stopped its replication, so it stays stopped")
@@ -143,13 +144,24 @@ async def _count_foreign_stops(replica: FencedSession) -> int:
     return total - own
 
 
-async def _kill_replaced_dump_threads(step: Step, env: Environment, master: FencedSession) -> None:
-    """MariaDB sends a replica nothing until its earlier dump thread has exited, which can wait for TCP."""
-    if master.dialect.mariadb:
-        user = env.state.before[step.instance].replication_user
-        rows = (
-            row for row in await master.read("SHOW PROCESSLIST") if row["User"] == user and not row["Info"]
-        )
-        await kill_threads(
-            master, [int(row["Id"]) for row in rows if row["Command"] == "Killed"], str(step.number)
-        )
+async def _kill_old_dump_threads(step: Step, env: Environment, master: FencedSession) -> None:
+    """MariaDB sends a replica nothing until its old dump thread has exited, which otherwise waits for TCP."""
+    source = env.state.before[step.source]
+    if not has_lossless_settings(source):  # losing its last client might turn semi-sync off
+        return
+    peers = [peer for peer in env.state.before.values() if peer.master_key == step.source]
+    gone = [peer for peer in peers if peer.key == step.instance or peer.receiver_state is ThreadState.OTHER]
+    others = _addresses(peer for peer in peers if peer not in gone)
+    waited = source.commit_wait.seconds if source.commit_wait is not None else 0
+    rows = [
+        row
+        for row in await master.read("SHOW PROCESSLIST")
+        if int(row["Time"] or 0) > waited + OBSERVE_SECONDS  # a newer thread has connected since the fault
+    ]
+    await kill_threads(
+        master, find_dump_threads(rows, gone, _addresses(gone) - others, others), str(step.number)
+    )
+
+
+def _addresses(replicas: Iterable[Instance]) -> set[str]:
+    return {name for replica in replicas for name in (replica.key.hostname, replica.ip_address) if name}

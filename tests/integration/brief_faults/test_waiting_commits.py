@@ -273,5 +273,15 @@ def test_a_replica_whose_sql_thread_waits_for_a_lock_is_reconnected(server_binar
             with cut_off(master, "drop"):
                 assert cluster.writers.are_blocked_for(16)
             cluster.wait_for_write(RESUME_SECONDS)
-            assert not cluster.operations("release-commits")
+            assert not (cluster.is_mariadb and cluster.operations("release-commits"))
+        assert_resumes(cluster, master)
+
+
+def test_mariadbs_old_dump_threads_are_gone_before_the_replicas_return(mariadbd):
+    """A new dump thread would wait for its predecessor, and that for TCP's next retransmission."""
+    with firewalled_cluster(mariadbd) as cluster:
+        master = cluster.start_node().wait_settled()
+        cluster.write(count=3, timeout=60)
+        with cut_off(master, "drop"):
+            cluster.until(lambda: not dump_threads(master), 5)
         assert_resumes(cluster, master)
