@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
@@ -32,6 +33,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.records.declined_repair import DeclinedRepair
+from services.model.records.durability_record import NO_RECORD
 from services.model.records.recoveries import AuditEntry
 from services.model.rejoin_state import (
     is_restored_master,
@@ -62,6 +64,7 @@ from services.store.attribute_records import DECLINED_REPAIRS
 __all__ = ["REJOIN_REQUESTS", "ReturningServers"]
 
 _PAUSED_RETRY_SECONDS = 4.0
+_AWAIT_MASTER_SECONDS = 0.5
 _SESSION_EXIT_SECONDS = 120.0
 """How long after the fence a copy is put off for a rewind that waits for killed sessions."""
 _MAX_REMEMBERED = 200
@@ -71,6 +74,10 @@ _ERRANT_GTID_OPERATIONS = frozenset(
 )
 REJOIN_REQUESTS = (REJOIN, *_ERRANT_GTID_OPERATIONS)
 """The operations whose server may be outside its cluster, so that its master must be looked up first."""
+
+
+class _MasterAwaitedError(Exception):
+    """Raised if a master cannot be read yet, and will commit nothing until this server has rejoined it."""
 
 
 class ReturningServers:
@@ -202,6 +209,10 @@ class ReturningServers:
                 self._reported.pop(key, None)
                 if seen.declined_repair:
                     await self._record_decline(seen, "")
+        except _MasterAwaitedError:
+            longest_pause = 0.0
+            await asyncio.sleep(_AWAIT_MASTER_SECONDS)
+            self._observer.poll_again(key)  # its poll starts the next attempt
         except ChangeRefusedError as error:
             if isinstance(error, RebuildPausedError):
                 longest_pause = min(longest_pause, _PAUSED_RETRY_SECONDS)
@@ -211,7 +222,8 @@ class ReturningServers:
                 (message,) = error.args
                 await self._record_decline(seen, message.cause if isinstance(message, Advice) else message)
         finally:
-            self._attempts.postpone(key, longest_pause)
+            if longest_pause:
+                self._attempts.postpone(key, longest_pause)
 
     async def _apply_policy(self, seen: Instance, loss: Loss, lease: LeaderLease) -> bool:
         """Apply RejoinPolicy, and return whether the server has rejoined or is being rebuilt."""
@@ -231,7 +243,11 @@ class ReturningServers:
         )
         if policy in _AUTOMATIC and server.is_last_check_valid and may_be_stuck:
             await self._rebuilds.donors.unblock(master.key, lease)
-        if policy == "none" or not server.is_last_check_valid or not master.is_last_check_valid:
+        if policy == "none" or not server.is_last_check_valid:
+            return False
+        if not master.is_last_check_valid:
+            if policy in _AUTOMATIC and master.durability != NO_RECORD and not view.replicas_of(master.key):
+                raise _MasterAwaitedError
             return False
         return await self._rejoin_or_advise(server, master, view, loss, lease)
 

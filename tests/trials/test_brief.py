@@ -38,6 +38,11 @@ LONGER_CASES = (
     scenario(
         name="pair-with-block", replicas=("a",), faults=(BriefFault(Kind.CRASH, (MASTER,), 8),), rate=200
     ),
+    scenario(
+        name="old-master-awaits-its-successor",
+        replicas=("a",),
+        faults=(BriefFault(Kind.CRASH, (MASTER,), 5.5), BriefFault(Kind.RESTART, ("a",), 18.7, at=3.5)),
+    ),
 )
 
 
