@@ -122,8 +122,10 @@ class ChangeRunner:
     def settings_of(self, view: ClusterView) -> EffectiveSettings:
         return settings_for(self._settings(), view.cluster.name, view.cluster.alias)
 
-    def unregistered_environment(self, view: ClusterView, lease: LeaderLease) -> Environment:
+    def unregistered_environment(self, view: ClusterView | None, lease: LeaderLease) -> Environment:
         """Return an environment without a journal, for steps that store their own progress."""
+        if view is None:  # a deposed master belongs to no cluster
+            return self._environments.without_journal("", settings_for(self._settings(), "", ""), lease)
         return self._environments.without_journal(view.cluster.id, self.settings_of(view), lease)
 
     async def deposed_masters(self) -> frozenset[InstanceKey]:

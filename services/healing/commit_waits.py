@@ -22,6 +22,7 @@ from services.changes.cluster_view import ClusterView
 from services.changes.environment import Environment
 from services.changes.executor import Executor
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.connection_room import leave_reserved_connection
 from services.changes.steps.source_names import alias_map
 from services.healing.attempts import Attempts
 from services.host.times import utc_now
@@ -30,7 +31,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.model.records.recoveries import AuditEntry
-from services.mysql.session import LeaderLease, LeaseEndedError
+from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.operations.control_subject import step
 from services.planning.operations.kinds import Driver, kind_of
 from services.planning.plan import Step, in_sequence
@@ -203,7 +204,15 @@ class CommitWaits:
             self._runner.observer.changed((server.key,))
         await self._report_changes(StepKind.CLEAR_HOST_CACHE.value, env, server.key, view)
 
-    async def _is_under_policy(self, key: InstanceKey, view: ClusterView) -> bool:
+    async def make_room_for_fence(self, server: Instance, session: FencedSession, lease: LeaderLease) -> None:
+        """Let a deposed master that waiting commits have filled admit the second session of its fence."""
+        with suppress(StoreError):  # the fence may not need it
+            if await self._is_under_policy(server.key, None):
+                env = self._runner.unregistered_environment(None, lease)
+                await leave_reserved_connection(step(server, StepKind.FENCE, "fence it"), env, session)
+                await self._report_changes(StepKind.FENCE.value, env, server.key, None)
+
+    async def _is_under_policy(self, key: InstanceKey, view: ClusterView | None) -> bool:
         """A deposed master is outside its cluster, so only the stored records show that cluster's policy."""
         store, may_heal = self._runner.store, self._coordinator.may_heal
         for deposed in await store.clusters.deposed_masters():
@@ -211,15 +220,19 @@ class CommitWaits:
                 return may_heal(deposed.cluster_id) and bool(
                     await store.durability.of_cluster(deposed.cluster_id)
                 )
-        return may_heal(view.cluster.id) and durability_policy(self._runner.settings_of(view)).is_managed
+        if view is None or not may_heal(view.cluster.id):
+            return False
+        return durability_policy(self._runner.settings_of(view)).is_managed
 
-    async def _report_changes(self, kind: str, env: Environment, key: InstanceKey, view: ClusterView) -> None:
+    async def _report_changes(
+        self, kind: str, env: Environment, key: InstanceKey, view: ClusterView | None
+    ) -> None:
         if env.state.side_effects:
             await self._report(kind, "; ".join(env.state.side_effects), key, view)
 
-    async def _report(self, kind: str, text: str, key: InstanceKey, view: ClusterView) -> None:
+    async def _report(self, kind: str, text: str, key: InstanceKey, view: ClusterView | None) -> None:
         message = f"DurabilityPolicy: {text}"
-        self._runner.observer.event("operation", message, key, view.cluster.name)
+        self._runner.observer.event("operation", message, key, view.cluster.name if view else "")
         with suppress(StoreError):
             await self._runner.store.audit.add(
                 AuditEntry(at=utc_now(), type=kind, instance=key, message=message)

@@ -21,6 +21,7 @@ from services.cluster_record.leftover_channels import leftover_channel_advice
 from services.config import Settings
 from services.config.settings import values_in_use
 from services.healing.attempts import Attempts
+from services.healing.commit_waits import CommitWaits
 from services.healing.deletions import BY_POLICY, Deletion, RebuildPausedError, UnclonableError
 from services.healing.failbacks import confirm_failback
 from services.healing.hidden_differences import record_differences
@@ -90,10 +91,12 @@ class ReturningServers:
         operations: OperationService,
         rebuilds: Rebuilds,
         attempts: Attempts,
+        *,
+        waits: CommitWaits,
     ) -> None:
         self._runner, self._store, self._observer = runner, runner.store, runner.observer
         self._settings, self._operations = settings, operations
-        self._rebuilds, self._attempts = rebuilds, attempts
+        self._rebuilds, self._waits, self._attempts = rebuilds, waits, attempts
         self._fencing: set[InstanceKey] = set()
         self._reported: dict[InstanceKey, str] = {}
         self._not_rewindable: deque[tuple[InstanceKey, str, int]] = deque(maxlen=_MAX_REMEMBERED)
@@ -116,7 +119,10 @@ class ReturningServers:
             examine = partial(record_proof, self._store, instance, lease.term, views=self._observer)
             credentials = login(self._settings())
             compare = partial(record_differences, self._store, self._observer, credentials, instance)
-            message = await fence_deposed(instance, credentials, lease, self._store, examine, compare=compare)
+            make_room = partial(self._waits.make_room_for_fence, instance, lease=lease)
+            message = await fence_deposed(
+                instance, credentials, lease, self._store, examine, compare=compare, make_room=make_room
+            )
         finally:
             self._fencing.discard(key)
         if message:

@@ -51,6 +51,9 @@ class RewindPlanner(RebuildPlanner):
         servers = policy.servers(self.view.with_strays)
         plan = plan_rewind(self.target, self.view.cluster.master_key, servers, policy.rejoin, self._start)
         if isinstance(plan, Refusal):
+            master = self.view.instance(self.view.cluster.master_key)
+            if master is not None and not master.is_last_check_valid:  # a copy needs the master too
+                raise ChangeRefusedError(f"{self.target} cannot be rewound yet: {plan.reason}")
             raise self._refusal(plan.reason)
         return plan
 

@@ -40,7 +40,9 @@ class SelfHealing:
         self._keeper = DurabilityKeeper(coordinator, operations, attempts)
         self._waits = CommitWaits(coordinator, attempts)
         self.rebuilds = Rebuilds(coordinator, self._keeper)
-        self.returning = ReturningServers(coordinator.runner, settings, operations, self.rebuilds, attempts)
+        self.returning = ReturningServers(
+            coordinator.runner, settings, operations, self.rebuilds, attempts, waits=self._waits
+        )
         operations.register(names_run_by(Driver.REBUILD), self.rebuilds.request)
         operations.register(REJOIN_REQUESTS, self.returning.request)
 

@@ -350,7 +350,7 @@ class ServerChecks:
                     await self._hooks.wake.wait(self._policy.poll - self._policy.heartbeat)
             else:
                 # On MariaDB, waiting commits can block even the first poll.
-                may_be_master = self.reported is None or is_writable_master(self.reported)
+                may_be_master = self.reported is None or _may_take_commits(self.reported)
                 if may_be_master and self.server is not None:
                     await self._commits.take_sample(
                         second, self.server.dialect, timeout=self._policy.heartbeat
@@ -386,6 +386,11 @@ def _may_have_gone_offline(before: Instance, now: Instance) -> bool:
     """
     needed = min(before.semi_sync_master_clients, now.required_ack_count)
     return not now.is_mariadb and now.semi_sync_master_status and now.semi_sync_master_clients < needed
+
+
+def _may_take_commits(polled: Instance) -> bool:
+    """Return whether a server was a master at its last poll, or a successor that was still read-only."""
+    return is_writable_master(polled) or (polled.semi_sync_master_enabled and not polled.is_replica)
 
 
 def _is_source(instance: Instance) -> bool:

@@ -36,6 +36,11 @@ LONGER_CASES = (
         rate=200,
     ),
     scenario(
+        name="deposed-master-fills",
+        faults=(BriefFault(Kind.RESET, REPLICAS, 8, (MASTER,)), BriefFault(Kind.FREEZE, (MASTER,), 8, at=3)),
+        rate=200,
+    ),
+    scenario(
         name="pair-with-block", replicas=("a",), faults=(BriefFault(Kind.CRASH, (MASTER,), 8),), rate=200
     ),
     scenario(

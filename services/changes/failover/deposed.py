@@ -36,13 +36,15 @@ async def fence_deposed(
     examine: Callable[[FencedSession, str], Awaitable[None]] | None = None,
     *,
     compare: Callable[[TransactionSet], Awaitable[tuple[str, ...]]] | None = None,
+    make_room: Callable[[FencedSession], Awaitable[None]] | None = None,
 ) -> str:
     """Set a deposed master read-only and kill its client connections, unless it is already fenced.
 
     Return an event message, or "" if there is nothing to report. Transactions that the successor lacks are
     reported once, and added to the audit log of the recovery that deposed the server. On first contact,
     ``examine`` is called with the session and that recovery's UID. Then ``compare`` is called with the
-    server's transactions, and returns further findings. May raise StoreError.
+    server's transactions, and returns further findings. ``make_room`` is called before the fence, which
+    needs a second session. May raise StoreError.
     """
     deposed = [record for record in await store.clusters.deposed_masters() if record.key == instance.key]
     if not deposed:
@@ -55,7 +57,7 @@ async def fence_deposed(
         session = await FencedSession.open(instance.key, login, lease)
         try:
             if not is_fenced(instance):
-                await fence(session, step="deposed", timeout=_FENCE_SECONDS)
+                await _fence(session, make_room)
             for channel in receiving:  # it would get ahead of its successor
                 with session.on_channel(channel.name):
                     await session.act(session.dialect.stop_receiver, step="deposed")
@@ -84,6 +86,14 @@ async def fence_deposed(
         if record.recovery_uid:  # empty if another tool replaced the master
             await store.journal.add_step(record.recovery_uid, text, at=utc_now())
     return text
+
+
+async def _fence(
+    session: FencedSession, make_room: Callable[[FencedSession], Awaitable[None]] | None
+) -> None:
+    if make_room is not None:
+        await make_room(session)
+    await fence(session, step="deposed", timeout=_FENCE_SECONDS)
 
 
 async def _stop_events(instance: Instance, session: FencedSession) -> tuple[str, ...]:

@@ -124,8 +124,16 @@ async def _change_limits(
 @implements(StepKind.RESTORE_LIMITS)
 async def restore_limits(step: Step, env: Environment) -> None:
     """Restore the raised limits once the connections fit, because the server would lock out everyone else."""
+    # An ordinary session would kill the one that fences or rewinds a deposed master.
+    session = await env.sessions.independent(step.instance, purpose="limits")
+    try:
+        await _restore_limits(step, env, session)
+    finally:
+        await session.close()
+
+
+async def _restore_limits(step: Step, env: Environment, session: FencedSession) -> None:
     limits = await env.cluster.raised_limits(step.instance)
-    session = await env.sessions.on(step.instance)
     values = await _read_limits(session)
     wanted = {
         name: limit.original
