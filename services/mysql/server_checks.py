@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
 from services.host import round_trips
@@ -350,7 +351,7 @@ class ServerChecks:
                     await self._hooks.wake.wait(self._policy.poll - self._policy.heartbeat)
             else:
                 # On MariaDB, waiting commits can block even the first poll.
-                may_be_master = self.reported is None or _may_take_commits(self.reported)
+                may_be_master = self.reported is None or is_writable_master(self.reported)
                 if may_be_master and self.server is not None:
                     await self._commits.take_sample(
                         second, self.server.dialect, timeout=self._policy.heartbeat
@@ -359,6 +360,7 @@ class ServerChecks:
                     await self._commits.check_disk(
                         second, self.server.dialect, timeout=self._policy.heartbeat
                     )
+                    await self._sample_if_promoted(second)
                 await second.close()
                 is_stuck = self._commits.is_stuck_for(self._policy.stuck_after) or (
                     self._policy.discovery.watches_acknowledgements
@@ -371,6 +373,14 @@ class ServerChecks:
                     late = f"accepts connections, but has not responded to a poll for {elapsed:.0f} s"
                     self.emit(self.failure(CheckOutcome.FAILED, late, reported_at))
             await asyncio.sleep(self._policy.heartbeat)
+
+    async def _sample_if_promoted(self, connection: Connection) -> None:
+        """Notice the waiting commits of a MariaDB successor that was last polled as a replica."""
+        if self.server is not None and self._policy.discovery.watches_acknowledgements:
+            with suppress(LostError):
+                await self._commits.is_log_locked(
+                    connection, self.server.dialect, timeout=self._policy.heartbeat
+                )
 
 
 def _close_test_connection(connected: asyncio.Future[Connection]) -> None:
@@ -386,11 +396,6 @@ def _may_have_gone_offline(before: Instance, now: Instance) -> bool:
     """
     needed = min(before.semi_sync_master_clients, now.required_ack_count)
     return not now.is_mariadb and now.semi_sync_master_status and now.semi_sync_master_clients < needed
-
-
-def _may_take_commits(polled: Instance) -> bool:
-    """Return whether a server was a master at its last poll, or a successor that was still read-only."""
-    return is_writable_master(polled) or (polled.semi_sync_master_enabled and not polled.is_replica)
 
 
 def _is_source(instance: Instance) -> bool:
