@@ -222,10 +222,20 @@ class Replay:
     async def play(self, key, changes):
         """Play a round with these changes of one server's cells, and return whether that poll was quiet."""
         for other, recording in self.paths.recordings.items():
-            writes = {self.position: str(next(self._positions))} if other == self.master else {}
+            writes = self._writes(changes if other == key else {}) if other == self.master else {}
             recording.play(self.replies[other], writes | changes if other == key else writes)
         await self.paths.poll(changes)
         return self.paths.quiet.was_quiet[key]
+
+    def _writes(self, changes):
+        """Return a committing master's cells. On MySQL, the position alone also grows while commits wait."""
+        position = changes.get(self.position, str(next(self._positions)))
+        gtids = {
+            name: f"{value.partition(':')[0]}:1-{10**6 + int(position)}"
+            for name, value in cells_of(self.replies[self.master]).items()
+            if name.endswith(".gtid_executed") and ":" in value and position.isdigit()
+        }
+        return {self.position: position, **gtids}
 
     async def is_quiet_with(self, key, changes):
         for _ in range(5):
