@@ -7,6 +7,7 @@ from typing import Any
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.mysql.dialect import dialect_for
+from services.mysql.reserved_connection import CONNECTION_USE
 from tests.simulation.recoveries import polls
 from tests.simulation.walks.site import CLIENTS, Host
 from tests.simulation.walks.steps import WalkSteps
@@ -71,6 +72,9 @@ class Session:
         if statement.endswith("_status'"):
             is_connected = host.receiver is ThreadState.RUNNING and host.connected_to_acknowledge
             return [{"Value": "ON" if is_connected else "OFF"}]
+        if statement == CONNECTION_USE:
+            use = {"max_connections": _MAX_CONNECTIONS, "Threads_connected": CLIENTS}
+            return [{"Variable_name": name, "Value": value} for name, value in use.items()]
         if "max_connections" in statement:
             return [{"connections": _MAX_CONNECTIONS}]
         if "Max_used_connections" in statement:
