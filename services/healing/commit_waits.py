@@ -1,6 +1,6 @@
 """Ends the waits that a ``DurabilityPolicy`` causes, with the plans of `planning.semi_sync.waiting_commits`.
 
-A long fault takes thousands of attempts, so they are no journalled operations. Each step stores what another
+A long fault takes thousands of attempts, so they are not journalled. Each step stores what another
 leader would have to complete or restore, and only what has changed is logged and audited. A failover or a
 witness test cancels an attempt instead of waiting for it.
 """
