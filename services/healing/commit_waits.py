@@ -31,6 +31,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.model.records.recoveries import AuditEntry
+from services.mysql.reserved_connection import CONNECTION_USE, count_free_connections
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.operations.control_subject import step
 from services.planning.operations.kinds import Driver, kind_of
@@ -134,6 +135,8 @@ class CommitWaits:
             env.state.side_effects.append(f"reconnected {names}, for which commits on {master.key} waited")
             self._attempts.succeeded((RECONNECT_REPLICAS, view.cluster.id))
             self._runner.observer.changed((master.key, *env.state.reconnected))
+        for key in failures:  # a poll between the STOP and the START takes the thread for a stopped one
+            self._runner.observer.poll_again(key)
         await self._report_changes(RECONNECT_REPLICAS, env, master.key, view)
 
     async def _has_open_change(self, view: ClusterView) -> bool:
@@ -206,6 +209,8 @@ class CommitWaits:
 
     async def make_room_for_fence(self, server: Instance, session: FencedSession, lease: LeaderLease) -> None:
         """Let a deposed master that waiting commits have filled admit the second session of its fence."""
+        if count_free_connections(await session.read_all(CONNECTION_USE)) >= 0:
+            return
         with suppress(StoreError):  # the fence may not need it
             if await self._is_under_policy(server.key, None):
                 env = self._runner.unregistered_environment(None, lease)

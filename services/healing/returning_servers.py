@@ -80,6 +80,10 @@ REJOIN_REQUESTS = (REJOIN, *_ERRANT_GTID_OPERATIONS)
 class _MasterAwaitedError(Exception):
     """Raised if a master cannot be read yet, and will commit nothing until this server has rejoined it."""
 
+    def __init__(self, master: Instance) -> None:
+        super().__init__()
+        self.is_running = master.last_check_outcome.has_replied or master.may_be_waiting_for_ack
+
 
 class ReturningServers:
     """Fences and rejoins returning servers, on the leader's event loop. Its methods raise StoreError."""
@@ -215,10 +219,11 @@ class ReturningServers:
                 self._reported.pop(key, None)
                 if seen.declined_repair:
                     await self._record_decline(seen, "")
-        except _MasterAwaitedError:
-            longest_pause = 0.0
-            await asyncio.sleep(_AWAIT_MASTER_SECONDS)
-            self._observer.poll_again(key)  # its poll starts the next attempt
+        except _MasterAwaitedError as error:
+            longest_pause = 0.0  # its next poll starts the next attempt
+            if error.is_running:
+                await asyncio.sleep(_AWAIT_MASTER_SECONDS)
+                self._observer.poll_again(key)
         except ChangeRefusedError as error:
             if isinstance(error, RebuildPausedError):
                 longest_pause = min(longest_pause, _PAUSED_RETRY_SECONDS)
@@ -253,7 +258,7 @@ class ReturningServers:
             return False
         if not master.is_last_check_valid:
             if policy in _AUTOMATIC and master.durability != NO_RECORD and not view.replicas_of(master.key):
-                raise _MasterAwaitedError
+                raise _MasterAwaitedError(master)
             return False
         return await self._rejoin_or_advise(server, master, view, loss, lease)
 

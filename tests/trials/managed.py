@@ -58,11 +58,13 @@ def must_commit(evidence: Evidence) -> bool:
     scenario, duty = evidence.scenario, expect(evidence).duty
     if duty is Duty.MAY_REFUSE and scenario.fault is not Fault.RESTART_READ_ONLY:
         return False
-    if scenario.policy.endswith("continue") or is_bound_by_outlook(evidence):
-        return True
     master = next(
         (name for name, state in evidence.unaided.items() if state.writable and name != MASTER), MASTER
     )
+    # The node cannot disable semi-sync on a live master that it cannot reach.
+    is_out_of_reach = duty is Duty.STAY and is_cut(scenario, NODE, master)
+    if (scenario.policy.endswith("continue") and not is_out_of_reach) or is_bound_by_outlook(evidence):
+        return True
     if master == MASTER and duty is Duty.FAIL_OVER:
         return True
     zones = {

@@ -35,7 +35,6 @@ from services.changes.steps.client_sessions import (
     kill_sessions,
     list_clients,
 )
-from services.model.channel import TOO_MANY_CONNECTIONS
 from services.model.instance import Instance
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.dialect import dialect_for
@@ -54,8 +53,6 @@ _POLL_SECONDS = 0.05
 _KILLED_SECONDS = 0.1
 """A killed session exits within this time, unless it is waiting for an acknowledgement."""
 _RELEASED_SECONDS = 0.4
-_CONTESTED_SECONDS = 1.0
-"""On a full server, probes and clients that are about to be refused hold the reserved connection briefly."""
 _SAFE_KILL_SECONDS = 0.6
 """The SET waits for 1 s. The rest of that time is left for the KILLs to reach MariaDB."""
 
@@ -113,7 +110,7 @@ class _Unblocker:
 
     async def _connect(self, pending_set: asyncio.Task[None]) -> FencedSession | None:
         try:
-            self._second = self._second or await self._second_session()
+            self._second = self._second or await self._session.second_session()
         except ConnectError:
             if not self._session.uses_admin_port:
                 raise
@@ -121,17 +118,6 @@ class _Unblocker:
             await asyncio.wait({pending_set})
             self.killed |= await kill_client_sessions(self._session, step=self._step)
         return self._second
-
-    async def _second_session(self) -> FencedSession:
-        deadline = time.monotonic() + _CONTESTED_SECONDS
-        while True:
-            try:
-                return await self._session.second_session()
-            except ConnectError as error:
-                is_full = error.errno == TOO_MANY_CONNECTIONS and not self._session.uses_admin_port
-                if not is_full or time.monotonic() > deadline:
-                    raise
-            await asyncio.sleep(_POLL_SECONDS)
 
     async def aclose(self) -> None:
         if self._second is not None:
