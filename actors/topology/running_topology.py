@@ -330,10 +330,10 @@ class RunningTopology:
 
     async def _check_logins(self) -> None:
         inventory = self.servers.inventory
-        up = [
-            key for key in inventory.watched if inventory.instances[key].last_check_outcome is CheckOutcome.OK
-        ]
-        await self._logins.run(up, login(self.settings))
+        watched = (inventory.instances[key] for key in inventory.watched)
+        up = {server.key: server for server in watched if server.last_check_outcome is CheckOutcome.OK}
+        if outdated := await self._logins.run(up, login(self.settings)):
+            await self.servers.polling.probes.poll(outdated, burst=False)
 
     async def _test_readiness(self) -> None:
         store_sync = self.servers.store_sync

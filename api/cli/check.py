@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import socket
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -120,10 +121,10 @@ def _cluster_reports(
     now, settings = time.monotonic(), loaded.settings
     topology = inventory.topology(now)
     inventory.findings(now)
+    has_spare_node = settings.RaftEnabled and len(settings.RaftNodes) > 2
+    holding = RecoveryBlockers(acting="check", vital_host="" if has_spare_node else socket.gethostname())
     for cluster in sorted(topology.clusters, key=lambda cluster: cluster.alias):
-        outlook = build_outlook(
-            simulate_master_failure(cluster, topology, settings), settings, RecoveryBlockers(acting="check")
-        )
+        outlook = build_outlook(simulate_master_failure(cluster, topology, settings), settings, holding)
         verdict = survey_verdict(inventory, outlook)
         gaps, master = readiness_issues(outlook, topology, verdict), outlook.supposed.master
         summary: dict[str, Any] = {**cluster_outlook_to_wire(outlook)}
@@ -161,6 +162,7 @@ def _cluster_reports(
             ],
             "Plan": [_step_to_wire(step) for step in plan.steps],
             "PlanLimit": plan.limit,
+            "DueRestart": plan.due_restart,
             "Notes": [
                 *readiness_notes(outlook, topology),
                 *plan.notes,
@@ -273,11 +275,14 @@ def _as_text(report: dict[str, Any]) -> Iterator[str]:
             yield f"  problem: {problem['Message']}"
             is_planned = problem["IsPlanned"] and (has_fixes or cluster["PlanLimit"])
             yield from (f"    fix: {fix}" for fix in (["see the plan"] if is_planned else problem["Fixes"]))
+        yield from (f"  restart due: {text}" for text in filter(None, [cluster["DueRestart"]]))
         yield from (f"  note: {note}" for note in cluster["Notes"])
         yield from _plan_lines(cluster)
         yield ""
     count = report["CountProblems"]
-    yield f"{pluralize(count, 'problem')}." if count else "No problems."
+    is_due = any(cluster["DueRestart"] for cluster in report["Clusters"])
+    ending = ", but a restart is still due." if is_due else "."
+    yield f"{pluralize(count, 'problem')}." if count else f"No problems{ending}"
     if any(
         commands_of(fix)
         for cluster in report["Clusters"]

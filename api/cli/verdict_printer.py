@@ -58,6 +58,9 @@ class VerdictPrinter:
         if not standing["IsHealthy"]:
             yield ""
             yield from self._prose(f"This may be out of date. The node is not healthy: {standing['Error']}")
+        if lost := standing.get("LostMembers"):
+            yield ""
+            yield from self._prose(f"Raft: {lost}")
         for fault in standing.get("Faults", ()):
             yield ""
             yield from self._prose(f"The node {standing['Node']} has a fault: {fault}")

@@ -25,6 +25,7 @@ interface Standing {
   Error: string;
   Faults: string[];
   Warnings: string[];
+  LostMembers: string;
   RecoveriesEnabled: boolean;
   RecoveriesOff: string;
   CountUnacknowledged: number;

@@ -84,7 +84,8 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         and blocked_commits_warning(seen if is_stalled(server) else facts, durability),
         _Code.ACKNOWLEDGER_STOPPED: is_master and stopped_acknowledgers_warning(seen),
         _Code.CLOSED_MASTER: is_master and seen.is_valid and _closed_warning(server),
-        _Code.UNPROTECTED_MASTER: is_managed and unprotected_master_warning(server),
+        _Code.UNPROTECTED_MASTER: is_managed
+        and unprotected_master_warning(server, facts.replicas, durability),
         _Code.DURABILITY_POLICY_NOT_MET: is_managed
         and unmet_policy_warning(server, facts.replicas, durability),
         _Code.DETACHED_MEMBER: is_master and missed_member_findings(facts, topology, durability),

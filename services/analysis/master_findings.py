@@ -9,6 +9,7 @@ from services.analysis.families import Family
 from services.analysis.finding import Finding, finding_of
 from services.analysis.outages import read_only_advice
 from services.analysis.policy import AnalysisPolicy
+from services.analysis.semi_sync import regain_acknowledger_fix
 from services.analysis.server_findings import failed_check, unreachable_finding
 from services.analysis.stranded_servers import (
     describe_lost,
@@ -21,9 +22,9 @@ from services.analysis.stranded_servers import (
 from services.cluster_record.lost_data import describe_data_loss, is_second_writer
 from services.model.advice import Advice, Command, Prose, merged
 from services.model.commit_wait import is_waiting_for_ack
-from services.model.durability_policy import is_master_in_service, is_unprotected
+from services.model.durability_policy import UNMANAGED, is_master_in_service, is_unprotected
 from services.model.instance import Instance
-from services.model.rejoin_state import rejoin_advice
+from services.model.rejoin_state import rejoin_advice, unfinished_rebuild_advice
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
@@ -69,11 +70,14 @@ def semi_sync_findings(master: Instance, topology: Topology) -> Iterator[Finding
             _Code.COMMITS_BLOCKED, key, Advice(f"the commits of {key} wait for a semi-sync replica")
         )
     elif _has_fallen_back(master) and topology.replicas_of(key):
-        yield fallback_finding(master)
+        yield fallback_finding(master, topology.replicas_of(key))
 
 
-def fallback_finding(master: Instance) -> Finding:
-    text = Advice(f"semi-sync has timed out on {master.key}, so it confirms commits that no replica has")
+def fallback_finding(master: Instance, replicas: Sequence[Instance]) -> Finding:
+    text = Advice(
+        f"semi-sync has timed out on {master.key}, so it confirms commits that no replica has",
+        regain_acknowledger_fix(master, replicas, UNMANAGED),
+    )
     return finding_of(
         _Code.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS, master.key, text, label="commits asynchronously"
     )
@@ -120,17 +124,25 @@ def _lone_fragment_findings(root: Instance, servers: Sequence[Instance]) -> Iter
 def detached_findings(
     family: Family, master: Instance, topology: Topology, policy: AnalysisPolicy
 ) -> Iterator[Finding]:
-    """Yield a finding for each server outside the master's tree, unless it is being rebuilt."""
+    """Yield a finding for each server outside the master's tree."""
     for tree in family.detached:
         for server in topology.instances_of(tree):
             if server.downtime_reason == REBUILDING:
-                continue
-            if server.key == tree.master_key:
+                yield _unfinished_rebuild_finding(server, master, topology)
+            elif server.key == tree.master_key:
                 yield _root_finding(server, master, topology, policy, is_old_master=tree.is_fragment)
             elif server.is_last_check_valid:
                 text = f"{server.key} replicates from {server.master_key}, which is not the master"
                 remedy = rejoin_or_rebuild(server, master, topology)
                 yield finding_of(_Code.LOST_REPLICA, server.key, remedy.after(text), label="left behind")
+
+
+def _unfinished_rebuild_finding(server: Instance, master: Instance, topology: Topology) -> Finding:
+    """Report a server whose rebuild has begun. It is planned work for as long as that rebuild runs."""
+    if server.is_last_check_valid and not (server.read_only or master.read_only):
+        return _second_writer_finding(server, master, is_old_master=True)
+    text = unfinished_rebuild_advice(server).also(rebuild_prerequisite(server, master, topology))
+    return finding_of(_Code.LOST_REPLICA, server.key, text, label="not rebuilt yet")
 
 
 def _root_finding(

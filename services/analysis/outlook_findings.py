@@ -9,8 +9,10 @@ from typing import NamedTuple
 from services.analysis.codes import AnalysisCode
 from services.analysis.finding import Finding, finding_of
 from services.model.advice import Advice
+from services.model.filters import filter_removal_advice
 from services.model.instance import Instance
 from services.model.node_fault import LOGIN, NO_LEADER, STORE
+from services.model.rejoin_state import unsent_transactions
 from services.planning.failover.survival import OutagePrediction, Outcome
 from services.planning.plan import FailoverPlan, Refusal
 
@@ -72,6 +74,7 @@ def successor_findings(
     if isinstance(decided, Refusal):
         why = decided.reason.removeprefix("no replica may be promoted: ")
         fix = "repair the other servers as their findings say" if has_broken else outage.fix
+        fix = _candidate_fix(master, replicas) or fix
         reason = f"if {key} died, no replica would be promoted: {why}"
         yield Finding(AnalysisCode.NO_SUCCESSOR, key, reason, fix)
     elif decided.closed:
@@ -82,6 +85,20 @@ def successor_findings(
         fix = f"repair the other replicas, or {outage.fix}" if has_broken else outage.fix
         detail = "too few semi-sync replicas would be left"
         yield Finding(AnalysisCode.FAILOVER_BLOCKS_WRITES, key, reason, fix, detail)
+
+
+def _candidate_fix(master: Instance, replicas: Sequence[Instance]) -> str:
+    """Say how to make a running replica a candidate again, or return ""."""
+    for replica in filter(_works, replicas):
+        if unsent_transactions(replica, master):
+            return "repair the replicas as their findings say"
+        if replica.sql_delay_seconds or replica.promotion_rule == "must_not":
+            continue
+        if replica.is_applier_blocked:
+            return f"find the lock's holder on {replica.key} (SHOW PROCESSLIST), and let it end or KILL it"
+        if advice := filter_removal_advice(replica):
+            return advice
+    return ""
 
 
 def _works(replica: Instance) -> bool:

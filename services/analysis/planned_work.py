@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from services.analysis.catalog import Consequence, Severity
 from services.analysis.codes import AnalysisCode
 from services.analysis.finding import Finding
+from services.model.advice import joined
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 
-__all__ = ["NO_WORK", "PlannedWork"]
+__all__ = ["NO_WORK", "PlannedWork", "SlowSwitch"]
 
 _Code = AnalysisCode
 _NEVER_PLANNED = frozenset(
@@ -33,12 +34,37 @@ _NOT_BY_REPLICAS = frozenset(
 )  # fmt: skip
 
 
+@dataclass(frozen=True, slots=True)
+class SlowSwitch:
+    """A failover or takeover that has taken more than a few seconds."""
+
+    uid: str
+    name: str
+    waits_for: str
+
+    def __str__(self) -> str:
+        return f"the {self.name} is " + (
+            f"waiting for this step: {self.waits_for}" if self.waits_for else "running"
+        )
+
+    def explain(self, finding: Finding) -> Finding:
+        """Add the switch to a finding about the outage that it has yet to end."""
+        if finding.consequence is Consequence.NO_MASTER:
+            return replace(finding, detail=joined((str(self), finding.detail)))
+        if finding.code is not _Code.NO_WRITEABLE_MASTER:
+            return finding
+        remedy = f"wait, because it continues by itself; `orchestray explain {self.uid}` shows its steps"
+        return replace(finding, reason=f"no server is writable, and {self}", remedy=remedy)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlannedWork:
     """The operations that are running in a cluster. Downtimes and maintenance are read from its servers."""
 
     is_switching: bool = False
     """Whether a takeover or a failover is changing the roles of the servers."""
+    slow_switch: SlowSwitch | None = None
+    """It no longer explains why no server takes writes."""
     is_automatic: bool = False
     """Whether a leader may change the cluster by itself."""
     subjects: frozenset[InstanceKey] = frozenset()
@@ -61,8 +87,14 @@ class PlannedWork:
                 is_explained = self.is_switching
             elif finding.severity is Severity.CRITICAL:
                 is_paused = master is not None and finding.server == master.key and _is_in_downtime(master)
-                is_explained = (is_paused and finding.code not in _NEVER_PLANNED) or (
-                    self.is_switching and finding.code in _DURING_A_SWITCH
+                is_brief = self.is_switching and self.slow_switch is None
+                is_explained = (
+                    (is_paused and finding.code not in _NEVER_PLANNED and self.slow_switch is None)
+                    or (is_brief and finding.code in _DURING_A_SWITCH)
+                    or (
+                        finding.code is _Code.SECOND_WRITER
+                        and _is_being_rebuilt(finding, servers, self.subjects)
+                    )
                 )
             else:
                 is_missed = (
@@ -70,7 +102,16 @@ class PlannedWork:
                 )
                 is_explained = self.is_switching or finding.server in away or (is_short and is_missed)
             if not is_explained:
-                yield finding
+                yield finding if self.slow_switch is None else self.slow_switch.explain(finding)
+
+
+def _is_being_rebuilt(
+    finding: Finding, servers: Sequence[Instance], subjects: frozenset[InstanceKey]
+) -> bool:
+    """A running rebuild fences a copy that has started writable, and fails if it has taken writes."""
+    return finding.server in subjects and any(
+        server.key == finding.server and server.downtime_reason == REBUILDING for server in servers
+    )
 
 
 def _written_replicas(findings: Sequence[Finding]) -> set[InstanceKey]:

@@ -356,7 +356,11 @@ PROBLEMS = (*_MASTER_PROBLEMS, *_CO_MASTER_PROBLEMS, *_INTERMEDIATE_MASTER_PROBL
 def match_problem(facts: Facts) -> Problem:
     rows = _GROUP_PROBLEMS if facts.is_group_member else PROBLEMS
     problem = next((row for row in rows if row.condition(facts)), NO_PROBLEM)
-    return _as_unreachable(facts) if problem.is_doubted and facts.answers_with_error else problem
+    # Without a replica, waiting commits fill a master and stall its polls. No recovery depends on this.
+    is_waiting = facts.is_master and not facts.count_valid and facts.instance.may_be_waiting_for_ack
+    return (
+        _as_unreachable(facts) if problem.is_doubted and (facts.answers_with_error or is_waiting) else problem
+    )
 
 
 def _as_unreachable(facts: Facts) -> Problem:

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 
 from services.analysis.families import Family
 from services.analysis.finding import Finding
-from services.model.abilities import Feature
-from services.model.advice import Command, Prose, joined
+from services.analysis.report import ReplicationAnalysis
+from services.cluster_record.outside_promotions import why_cannot_follow_promotion
+from services.model.advice import Command, Prose, commands_of, joined
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance, ThreadState
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.topology.tree import Topology
 from services.planning.failover.rehearsal import rehearse
@@ -36,6 +37,7 @@ class RemedyChecker:
     policy_of: Callable[[str, frozenset[InstanceKey]], OperationPolicy]
     """Returns the policy for the name of an operation and the deposed masters."""
     has_rebuild_hook: bool = False
+    entries: Mapping[InstanceKey, ReplicationAnalysis] = field(default_factory=dict)
 
     def checked(self, finding: Finding) -> Finding:
         """Return the finding with each command that would be refused replaced by what is missing."""
@@ -62,8 +64,14 @@ class RemedyChecker:
 
     def _why_refused(self, command: Command, deposed: frozenset[InstanceKey]) -> str:
         name, key, other = command.name, command.server, command.other
-        if name not in OPERATION_KINDS or not any(key in tree.instance_keys for tree in self.family.trees):
-            return ""  # it has no planner, or is only an example
+        if not any(key in tree.instance_keys for tree in self.family.trees):
+            return ""  # it is only an example
+        if name == "recover":
+            return self._why_no_recovery(command)
+        if name == "follow-promotion":
+            return self._why_not_followed(self.topology.instances[key], other)
+        if name not in OPERATION_KINDS:
+            return ""  # it has no planner
         server, policy = self.topology.instances[key], self.policy_of(name, deposed)
         servers, master = self.family.servers(self.topology), self.family.cluster.master_key
         is_forced = not {"--accept-loss", "--force"}.isdisjoint(command.options.split())
@@ -87,6 +95,30 @@ class RemedyChecker:
             plan = plan_operation(request, servers, policy)
         return plan.reason if isinstance(plan, Refusal) else ""
 
+    def _why_no_recovery(self, command: Command) -> str:
+        key, entry = command.server, self.entries.get(command.server)
+        if entry is not None and not entry.actionable:
+            return joined(entry.obstacles) or f"{key} has no failure that a recovery repairs"
+        if key != self.family.cluster.master_key:
+            return ""
+        promotion, master = (
+            self.policy_of(command.name, frozenset()).takeover.promotion,
+            self.topology.instances[key],
+        )
+        servers = self.family.servers(self.topology)
+        plan = rehearse("", master, self.topology.replicas_of(key), promotion, servers).decided
+        # A refusal that ends with this command says what must precede it.
+        if not isinstance(plan, Refusal) or command in commands_of(plan.way):
+            return ""
+        return joined((plan.reason, plan.way))
+
+    def _why_not_followed(self, old: Instance, key: InstanceKey) -> str:
+        if (new := self.topology.instances.get(key)) is None:
+            return ""
+        # Advice names the commands that fence the one and detach the other first.
+        old, new = replace(old, read_only=True), replace(new, master_key=NO_KEY)
+        return why_cannot_follow_promotion(old, new, self.topology)
+
     def _plan_rebuild(
         self, target: Instance, donor: InstanceKey, servers: tuple[Instance, ...], policy: OperationPolicy
     ) -> Plan | Refusal:
@@ -95,22 +127,13 @@ class RemedyChecker:
             target = replace(target, cluster_id=cluster.id)
             servers = tuple(target if server.key == target.key else server for server in servers)
         request = RebuildRequest(
-            target=target.key, master=cluster.master_key, donor=donor, has_hook=self.has_rebuild_hook
+            target=target.key,
+            master=cluster.master_key,
+            donor=donor,
+            has_hook=self.has_rebuild_hook,
+            trusts_polled_grants=True,
         )
-        plan = plan_rebuild(request, policy.servers(servers), policy.rejoin)
-        if isinstance(plan, Refusal) or self.has_rebuild_hook:
-            return plan
-        # The rebuild itself checks these on the live servers.
-        for server, privilege in (
-            (target, "CLONE_ADMIN"),
-            (self.topology.instances[plan.successor], "BACKUP_ADMIN"),
-        ):
-            if server.lacks_clone_plugin:
-                fix = "add plugin-load-add = mysql_clone.so to its option file, and restart"
-                return Refusal.because(f"{server.key} lacks the clone plugin: {fix}")
-            if (Feature.CLONE, privilege) in server.missing_feature_privileges:
-                return Refusal.because(f"on {server.key}, orchestray's account lacks {privilege}")
-        return plan
+        return plan_rebuild(request, policy.servers(servers), policy.rejoin)
 
 
 def _unblocked(master: Instance, command: str) -> Instance:

@@ -367,7 +367,7 @@ def _related_advice(
     if AnalysisCode.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER in codes:
         yield from (found.advice for found in replication_findings(server, topology, policy))
     if AnalysisCode.NOT_ENOUGH_VALID_SEMI_SYNC_REPLICAS in codes:
-        yield fallback_finding(server).advice
+        yield fallback_finding(server, facts.replicas).advice
     if AnalysisCode.NO_WRITEABLE_MASTER in codes and cluster is not None and cluster.is_fragment:
         yield fragment_advice(server, cluster, topology, policy)
 

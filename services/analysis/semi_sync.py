@@ -6,12 +6,14 @@ from collections.abc import Sequence
 
 from services.analysis.facts import Facts
 from services.model.advice import NO_ADVICE, Advice, Command, Prose, joined, merged
+from services.model.binlog_gap import updates_variable
 from services.model.durability_policy import (
     DurabilityPolicy,
     is_remote,
     is_unprotected,
     why_cannot_acknowledge,
 )
+from services.model.filters import filter_removal_advice
 from services.model.holdings import relay_log_caution
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.lossless import too_few_acks_warning, unsafe_settings
@@ -28,6 +30,7 @@ __all__ = [
     "POLICY_PENDING",
     "blocked_applier_warning",
     "blocked_commits_warning",
+    "regain_acknowledger_fix",
     "semi_sync_gap",
     "stopped_acknowledgers_warning",
     "unmet_policy_warning",
@@ -174,14 +177,46 @@ def _max_connected_clients(facts: Facts) -> int:
     return max(0, facts.instance.semi_sync_master_clients - stale)
 
 
-def unprotected_master_warning(master: Instance) -> Advice:
+def unprotected_master_warning(
+    master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy
+) -> Advice:
     if not is_unprotected(master):
         return NO_ADVICE
     return Advice(
         f"{master.key} is unprotected: it confirms commits that may not have reached any replica, "
         "so automatic failover is off until a replica has caught up",
-        "start, fix or rebuild a replica",
+        regain_acknowledger_fix(master, replicas, policy),
     )
+
+
+def regain_acknowledger_fix(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> str:
+    """Say what it takes for a replica to acknowledge the master's commits again."""
+    working = [replica for replica in replicas if replica.is_last_check_valid and replica.replication_running]
+    for replica in working:
+        if replica.semi_sync_replica_status or (
+            policy.is_managed and not why_cannot_acknowledge(replica, master, policy)
+        ):
+            paused = ", unless DurabilityPolicy is paused" if policy.is_managed else ""
+            return f"none: semi-sync resumes once {replica.key} has caught up{paused}"
+    if policy.is_managed:
+        return _eligibility_fix(working) or "start, fix or rebuild a replica"
+    for replica in working:
+        if replica.semi_sync_available and not (replica.sql_delay_seconds or replica.has_replication_filters):
+            return Prose("run ", Command("enable-semi-sync-replica", replica.key))
+    return "start, fix or rebuild a replica"
+
+
+def _eligibility_fix(replicas: Sequence[Instance]) -> str:
+    """Say how to change a replica whose options alone keep it from acknowledging, or return ""."""
+    for replica in replicas:
+        if replica.sql_delay_seconds or replica.has_several_sources or not replica.semi_sync_available:
+            continue
+        if replica.has_replication_filters:
+            return filter_removal_advice(replica)
+        if not (replica.log_bin_enabled and replica.log_replica_updates_enabled):
+            lines = f"{'' if replica.log_bin_enabled else 'log_bin and '}{updates_variable(replica)} = ON"
+            return f"restart {replica.key} with {lines} in its option file"
+    return ""
 
 
 def unmet_policy_warning(master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy) -> Advice:
@@ -214,7 +249,8 @@ def _why_impossible(master: Instance, replicas: Sequence[Instance], policy: Dura
             f"{replica.key} {why_cannot_acknowledge(replica, master, policy)}" for replica in replicas
         )
         return Advice(
-            f"no replica is eligible for semi-sync ({reasons or 'it has no replicas'})", "add or fix one"
+            f"no replica is eligible for semi-sync ({reasons or 'it has no replicas'})",
+            _eligibility_fix(replicas) or "add or fix one",
         )
     if policy.is_cross_zone and not master.data_center:
         return Advice("its data center is unknown", "set DataCenterPattern or DetectDataCenterQuery")

@@ -25,7 +25,9 @@ from services.mysql.errors import (
     StatementError,
     is_login_refused,
 )
-from services.mysql.privileges import SHOW_GRANTS, is_granted
+from services.mysql.literals import quoted_text
+from services.mysql.privileges import SHOW_GRANTS, account_of, is_granted
+from services.planning.rejoin.prerequisites import unlogged_sql
 from services.store.attribute_records import LOGIN_HISTORIES
 from services.store.errors import StoreError
 from services.store.store import Store
@@ -35,6 +37,7 @@ __all__ = ["AccountChecks"]
 _LACKS_PRIVILEGE = "it lacks REPLICATION SLAVE"
 _MAX_REPLICA_LOGINS = 10
 _LIMITS = "SHOW CREATE USER CURRENT_USER(); SHOW GLOBAL VARIABLES LIKE 'max_password_errors'"
+_IS_LOCKED = "SHOW GLOBAL VARIABLES LIKE 'super_read_only'"
 _NO_LIMIT = 2**32 - 1
 
 
@@ -127,18 +130,39 @@ class AccountChecks:
                 return f"grant it REPLICATION SLAVE on *.* on {model.master_key}"
             query = ", and for ReplicationCredentialsQuery" if self._env.credentials_query else ""
             first = "check ReplicationCredentialsQuery, or " if query and not is_in_use else ""
-            return (
-                f"{first}correct the account with ALTER USER on {model.master_key}; or, if its password was "
-                f"changed, set the new one in the channel of each replica in turn{query} (if only the "
-                "replicas may use it now, set TestReplicationLogins to false instead)"
+            return await self._creation_advice(attempt, account, model) or (
+                f"{first}correct the account with ALTER USER IF EXISTS on {model.master_key}; or, if its "
+                f"password was changed, set the new one in the channel of each replica in turn{query} (if "
+                "only the replicas may use it now, set TestReplicationLogins to false instead)"
             )
         if model.receiver_state is not ThreadState.RUNNING or account.certificate:
             return ""
-        current = await self._attempt(model.master_key, account, model)
-        if current is not None and not current.error:
-            return f"configure it as on {model.master_key}"
+        if advice := await self._creation_advice(attempt, account, model):
+            return advice
         is_wrong = not is_in_use and await self._has_bad_credentials(account, model)
         return "check ReplicationCredentialsQuery" if is_wrong else ""
+
+    async def _creation_advice(
+        self, attempt: LoginAttempt, account: ReplicationAccount, model: Instance
+    ) -> str:
+        """Advise on an account that the current source accepts. A logged change might stop the replica."""
+        if attempt.server == model.master_key:
+            return ""
+        current = await self._attempt(model.master_key, account, model)
+        if current is None or current.error:
+            return ""
+        name = current.account or f"{quoted_text(account.user)}@'%'"
+        statements = [
+            f"CREATE USER IF NOT EXISTS {name} ACCOUNT LOCK",
+            f"ALTER USER {name} IDENTIFIED BY 'PASSWORD' ACCOUNT UNLOCK",
+            f"GRANT REPLICATION SLAVE ON *.* TO {name}",
+        ]
+        (row,) = await (await self._env.sessions.on(attempt.server)).read(_IS_LOCKED) or [{}]
+        server = Instance(key=attempt.server, super_read_only=row.get("Value") == "ON")
+        return (
+            f"configure it as on {model.master_key}: with its password filled in, "
+            f"{unlogged_sql(server, statements).removesuffix(';')}"
+        )
 
     async def _has_bad_credentials(self, account: ReplicationAccount, model: Instance) -> bool:
         """Return whether a working replica uses a different password or connects from this node's address."""
@@ -258,7 +282,8 @@ class AccountChecks:
 async def _inspect(connection: Connection, attempt: LoginAttempt, timeout: float) -> LoginAttempt:
     """Read the privilege and the limits of the account that has logged in."""
     grants = (await connection.query_texts(SHOW_GRANTS, timeout=timeout))[0].rows
-    attempt = replace(attempt, error="" if is_granted("REPLICATION SLAVE", grants) else _LACKS_PRIVILEGE)
+    error = "" if is_granted("REPLICATION SLAVE", grants) else _LACKS_PRIVILEGE
+    attempt = replace(attempt, error=error, account=account_of(grants))
     try:
         user, limits = (result.rows for result in await connection.query_texts(_LIMITS, timeout=timeout))
     except StatementError:

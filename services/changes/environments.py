@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import NoReturn, cast
@@ -16,14 +16,22 @@ from services.changes.failed_reconnects import tag_failed_reconnect
 from services.changes.open_restarts import OpenRestarts
 from services.changes.sessions import Sessions
 from services.changes.step_errors import RecoveryInterruptedError
-from services.changes.wait_reports import WaitReporter
+from services.changes.wait_reports import WAIT_KIND, WaitReporter
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.config import EffectiveSettings
+from services.host.tasks import TaskSet
 from services.host.times import add_seconds, utc_now
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.raised_limits import RaisedLimit, format_limits, parse_limits
 from services.model.records.durability_record import DurabilityRecord
-from services.model.records.recoveries import OPERATION, AnalysisEntry, DeposedMaster, JournalEntry, Recovery
+from services.model.records.recoveries import (
+    OPERATION,
+    AnalysisEntry,
+    DeposedMaster,
+    JournalEntry,
+    JournalPhase,
+    Recovery,
+)
 from services.model.records.registrations import InstanceTag
 from services.model.request_errors import NodeError
 from services.model.tags import MISSING_CHANNEL, RAISED_LIMITS, TagTerm
@@ -38,6 +46,9 @@ from services.store.schema import LONGEST_NAME
 from services.store.store import Store
 
 __all__ = ["Environments", "dry_run_environment"]
+
+_WAIT_RECORDS = TaskSet()
+"""The store writes that no step waits for."""
 
 
 class _NoJournal:
@@ -218,7 +229,19 @@ class Environments:
             kind, name = ("operation", recovery.type) if is_requested else ("recovery", "recovery")
             self.observer.event(kind, f"{name} of {key}: {message}", key, entry.cluster_name)
 
-        base = dry_run_environment(settings, lease)
+        def record_wait(what: str) -> None:
+            entry = JournalEntry(
+                recovery_uid=recovery.uid,
+                term=lease.term,
+                step_no=0,
+                kind=WAIT_KIND,
+                phase=JournalPhase.DONE,
+                detail=what,
+                at=utc_now(),
+            )
+            _WAIT_RECORDS.start(_write_if_possible(self.store, entry))
+
+        base, is_switch = dry_run_environment(settings, lease), recovery.recovery_type != OPERATION
         return replace(
             base,
             recovery_uid=recovery.uid,
@@ -240,5 +263,10 @@ class Environments:
             cluster_id=entry.cluster_id,
             is_managed=durability_policy(settings).is_managed,
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,
-            waits=WaitReporter(report_wait),
+            waits=WaitReporter(report_wait, record_wait if is_switch else None),
         )
+
+
+async def _write_if_possible(store: Store, entry: JournalEntry) -> None:
+    with suppress(StoreError):  # it only explains a finding
+        await store.journal.write(entry)

@@ -23,7 +23,9 @@ from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.changes.step_errors import StepFailedError
+from services.changes.steps.fencing import fence
 from services.changes.steps.following import copy_channel
+from services.changes.steps.rebuilding import WrittenCopyError
 from services.changes.steps.source_names import alias_map
 from services.healing.deletions import Deletions, Evidence, RebuildPausedError
 from services.healing.donors import Donors
@@ -94,14 +96,14 @@ class RebuildRun(Supervisor):
             except (StepFailedError, ChangeRefusedError) as error:
                 if self._term_is_over():
                     raise LeaseEndedError(self._term_is_over()) from None
-                why = str(error)
+                why, is_final = str(error), isinstance(error, WrittenCopyError)
                 await self._run.journal.note(why)
             else:
                 return await self._finish()
             if not self._has_begun:
                 return await self._fail_without_changes(f"{why}; its data is unchanged")
             await self._stop_copy()
-            if self._run.lock.stop_reason():
+            if is_final or self._run.lock.stop_reason():
                 break
             await asyncio.sleep(_PAUSE_SECONDS)
         command = rebuild_command(Instance(key=key, needs_accept_loss=self._planner.deletion.accepts_loss))
@@ -337,7 +339,12 @@ class RebuildRun(Supervisor):
         return self._run.lock.stop_reason() or lock_reason or self._term_is_over()
 
     async def _stop_copy(self) -> None:
-        """Stop a running CLONE by opening a new fenced session, which kills the previous one."""
+        """Stop a running CLONE by opening a new fenced session, which kills the previous one.
+
+        A server that has started writable is fenced too, because its data may be incomplete.
+        """
         await self._env.sessions.close()
         with suppress(MySQLError):
-            await self._env.sessions.on(self._planner.target)
+            session = await self._env.sessions.on(self._planner.target)
+            if not await session.is_read_only() and not await self._env.cluster.is_master(session.key):
+                await fence(session, step=REBUILD)

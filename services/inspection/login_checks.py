@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from heapq import nsmallest
 
 from services.model.advice import Advice
@@ -12,8 +13,9 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.node_fault import LOGIN, NodeFault
 from services.model.plurals import name_list
-from services.mysql.connection import Connection, Login
-from services.mysql.errors import MySQLError, is_login_refused
+from services.mysql.connection import Connection, Login, Row
+from services.mysql.errors import MySQLError, StatementError, is_login_refused
+from services.mysql.privileges import SHOW_GRANTS, missing_feature_privileges
 
 __all__ = ["LoginChecks"]
 
@@ -51,7 +53,8 @@ class LoginChecks:
                 "rotation before you remove it"
             )
 
-    async def run(self, reachable: Collection[InstanceKey], login: Login) -> None:
+    async def run(self, reachable: Mapping[InstanceKey, Instance], login: Login) -> list[InstanceKey]:
+        """Return the tested servers whose last poll has outdated privileges."""
         now = time.monotonic()
         if login != self._login:
             self._login = login
@@ -62,20 +65,32 @@ class LoginChecks:
         due = (key for key, at in tested.items() if now - at >= _INTERVAL_SECONDS)
         chosen = nsmallest(_SERVERS_PER_ROUND, due, key=tested.__getitem__)
         tested.update(dict.fromkeys(chosen, now))
-        await asyncio.gather(*(self._test(key, login) for key in chosen))
+        results = await asyncio.gather(*(self._test(key, login) for key in chosen))
+        return [
+            key
+            for key, grants in zip(chosen, results, strict=True)
+            if grants
+            and missing_feature_privileges(reachable[key].version, grants)
+            != reachable[key].missing_feature_privileges
+        ]
 
-    async def _test(self, key: InstanceKey, login: Login) -> None:
+    async def _test(self, key: InstanceKey, login: Login) -> list[Row]:
+        """Test the login, and return the account's grants if they can be read."""
+        grants: list[Row] = []
         try:
             async with await Connection.open(key, login, timeout=_LOGIN_SECONDS) as connection:
                 # MariaDB lets an expired password in.
                 await connection.query_texts("DO 1", timeout=_LOGIN_SECONDS)
+                with suppress(StatementError):
+                    grants = (await connection.query_texts(SHOW_GRANTS, timeout=_LOGIN_SECONDS))[0].rows
         except MySQLError as error:
             if is_login_refused(error):
                 self._refusing.add(key)
                 self._on_second.discard(key)
-            return
+            return []
         self._refusing.discard(key)
         (self._on_second.add if login.uses_second_password(key) else self._on_second.discard)(key)
+        return grants
 
 
 def _is_needed_by_failover(server: Instance) -> bool:

@@ -21,8 +21,9 @@ from services.mysql.privileges import (
     missing_feature_privileges,
     missing_privileges,
 )
-from services.planning.setup.boot import BootRisk, boot_notes, boot_risks
-from services.planning.setup.configuration import CREDENTIALS_QUERY, CREDENTIALS_TABLE, missing_keys
+from services.planning.credentials import CREDENTIALS_QUERY, CREDENTIALS_TABLE
+from services.planning.setup.boot import BootRisk, boot_notes, boot_risks, due_restart
+from services.planning.setup.configuration import missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
 from services.planning.setup.precautions import precaution_notes
@@ -57,6 +58,7 @@ class SetupPlan:
     adds_continue: bool = False
     """Whether the steps set ``OnLastReplicaLost``, which fixes ``policy_problem``."""
     notes: Sequence[str] = ()
+    due_restart: str = ""
 
 
 async def read_setup_plan(
@@ -97,6 +99,7 @@ async def read_setup_plan(
     return replace(
         plan,
         steps=[*steps, *plan_setup(own, replicas, goal), *await _proxy_steps(own, servers, settings)],
+        due_restart=due_restart(own, goal),
         policy_problem=why_policy_would_block(own, replicas, goal),
         adds_continue="OnLastReplicaLost" in keys,
         notes=[

@@ -119,6 +119,8 @@ class Channel(Value, frozen=True, kw_only=True):
     last_sql_error: str = ""
     last_sql_errno: int | None = None
     waits_for_disk_space: bool = False
+    applier_lock_wait: str = ""
+    """The state of an SQL thread or worker that waits for a client's lock."""
     read_coordinates: BinlogCoordinates = NO_COORDINATES
     exec_coordinates: BinlogCoordinates = NO_COORDINATES
     relaylog_coordinates: BinlogCoordinates = NO_COORDINATES

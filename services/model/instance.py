@@ -157,6 +157,7 @@ class Instance(Value, frozen=True, kw_only=True):
     last_sql_error: str = ""
     last_sql_errno: int | None = None
     waits_for_disk_space: bool = False
+    applier_lock_wait: str = ""
     read_coordinates: BinlogCoordinates = NO_COORDINATES
     exec_coordinates: BinlogCoordinates = NO_COORDINATES
     relaylog_coordinates: BinlogCoordinates = NO_COORDINATES
@@ -223,6 +224,7 @@ class Instance(Value, frozen=True, kw_only=True):
     is_desynced: bool = False  # a Galera node that has been a donor, or locked, for some seconds
     galera_gtid_domain: int | None = None  # set if wsrep_gtid_mode gives all nodes the same GTIDs
 
+    account: str = ""  # the quoted name of orchestray's account
     lacking_privileges: str = ""
     """The privileges that orchestray's account lacks for a recovery, followed by the GRANT that adds them."""
     missing_grant: str = ""
@@ -343,6 +345,11 @@ class Instance(Value, frozen=True, kw_only=True):
     def may_have_other_rows(self) -> bool:
         """Return whether a tag says that its rows may differ from those of a server with the same GTIDs."""
         return self.has_skipped_transaction or bool(self.unverified_tables)
+
+    @property
+    def is_applier_blocked(self) -> bool:
+        """Return whether the SQL thread waits for a lock, and for long enough to lag."""
+        return bool(self.applier_lock_wait and self.seconds_behind_master)
 
     @property
     def needs_channel_name(self) -> bool:

@@ -35,6 +35,7 @@ __all__ = [
     "skipped_transactions",
     "transactions_missing_on_successor",
     "unfinished_rebuild_advice",
+    "unsent_transactions",
     "why_gtid_state_incomplete",
     "why_not_comparable",
     "written_with_id_of",
@@ -119,6 +120,27 @@ def needs_purged_logs(server: Instance, source: Instance) -> bool:
     if isinstance(purged, MariadbGtidSet):  # a replica may know only the last GTID of each domain
         executed = MariadbGtidSet.reached(server.executed, purged | MariadbGtidSet.parse(source.executed))
     return bool(purged - executed - retrieved)
+
+
+def unsent_transactions(replica: Instance, master: Instance) -> GtidSet:
+    """Return the GTIDs that a MySQL replica lacks, and that the master has in no binary log.
+
+    Loading a dump adds such GTIDs, and running replicas notice only when they reconnect. The master's own
+    GTIDs are left out, because a running replica may have received them since its poll.
+    """
+    if replica.key == master.key or not master.gtid_purged or not replica.using_oracle_gtid:
+        return GtidSet.EMPTY
+    origins = [
+        master.server_uuid,
+        *(uuid for channel in master.external_channels for uuid in channel.origins),
+    ]
+    try:
+        purged = GtidSet.parse(master.gtid_purged).without(origins)
+        return purged and (
+            purged - GtidSet.parse(replica.executed_gtid_set) - GtidSet.parse(replica.retrieved_gtid_set)
+        )
+    except GtidSyntaxError:
+        return GtidSet.EMPTY
 
 
 def is_refused_by_source(replica: Instance) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import Any
@@ -20,10 +20,12 @@ from services.mysql.dialect import modern_columns
 
 __all__ = [
     "DISK_FULL_STATES",
+    "LOCK_WAIT_STATES",
     "apply_ciphersuites",
     "apply_gtid_assignment",
     "apply_replica_status",
     "apply_stored_login",
+    "apply_worker_states",
     "channel_from_row",
     "default_channel",
     "format_filter_rules",
@@ -59,6 +61,10 @@ _THREAD_STATE_COLUMNS = (
     "Slave_SQL_Running_State",
 )
 DISK_FULL_STATES = frozenset({"Waiting for disk space", "Waiting for someone to free space"})
+LOCK_WAIT_STATES = frozenset(
+    f"Waiting for {kind} lock"
+    for kind in ("global read", "backup", "commit", "table metadata", "schema metadata", "table level")
+)
 _BLANK = Instance(key=NO_KEY)
 _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
 """The values to which the replication fields are reset when a server has no channel."""
@@ -78,6 +84,17 @@ def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
 def _waits_for_disk_space(row: Row) -> bool:
     """Return whether a thread is blocked by a full disk. It then has no error, and counts as running."""
     return not DISK_FULL_STATES.isdisjoint(map(row.get, _THREAD_STATE_COLUMNS))
+
+
+def _lock_wait(states: Iterable[Any]) -> str:
+    return next((state for state in states if state in LOCK_WAIT_STATES), "")
+
+
+def apply_worker_states(instance: Instance, threads: Sequence[Row]) -> Instance:
+    """Return the instance with a parallel worker's lock wait, which the replica status does not show."""
+    states = (row.get("State") for row in threads if row.get("User") == "system user")
+    wait = _lock_wait(states)
+    return with_fields(instance, {"applier_lock_wait": wait}) if wait else instance
 
 
 def _positions(row: Row) -> dict[str, Any]:
@@ -128,6 +145,7 @@ def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
         last_sql_error=without_passwords(text(row["Last_SQL_Error"])),
         last_sql_errno=int(row["Last_SQL_Errno"]),
         waits_for_disk_space=_waits_for_disk_space(row),
+        applier_lock_wait=_lock_wait(map(row.get, _THREAD_STATE_COLUMNS)),
         using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",
         using_mariadb_gtid=str(row.get("Using_Gtid", "No")) != "No",
         has_replication_filters=bool(filters),

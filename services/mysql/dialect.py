@@ -326,9 +326,9 @@ class Dialect:
     def dump_threads(self, *, performance_schema: bool) -> str:
         """Return a query for the ``Host`` (``address:port``), ``User`` and ``Command`` of the dump threads.
 
-        On MySQL, the result includes the event scheduler if its queue is empty. On MariaDB, it includes all
-        sessions, because ``information_schema.processlist`` needs a temporary Aria table, and reading it has
-        crashed MariaDB 10.11.18.
+        On MySQL, the result includes the event scheduler if its queue is empty, and the replication workers
+        that wait for a lock. On MariaDB, it includes all sessions, because ``information_schema.processlist``
+        needs a temporary Aria table, and reading it has crashed MariaDB 10.11.18.
         """
         if self.mariadb:
             return "SHOW PROCESSLIST"
@@ -338,8 +338,11 @@ class Dialect:
             else "information_schema.processlist"
         )
         return (
-            f"SELECT HOST AS Host, USER AS User, COMMAND AS Command FROM {table} WHERE COMMAND LIKE "
-            "'Binlog Dump%' OR (USER = 'event_scheduler' AND STATE = 'Waiting on empty queue')"
+            "SELECT HOST AS Host, USER AS User, COMMAND AS Command, "
+            f"IF(COMMAND LIKE 'Binlog Dump%', '', STATE) AS State FROM {table} "
+            "WHERE COMMAND LIKE 'Binlog Dump%' "
+            "OR (USER = 'event_scheduler' AND STATE = 'Waiting on empty queue') "
+            "OR (USER = 'system user' AND STATE LIKE 'Waiting for % lock')"
         )
 
 

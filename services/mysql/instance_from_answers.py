@@ -19,6 +19,7 @@ from services.mysql.channels_from_rows import (
     apply_gtid_assignment,
     apply_replica_status,
     apply_stored_login,
+    apply_worker_states,
     format_filter_rules,
 )
 from services.mysql.column_values import named_values, text
@@ -34,7 +35,7 @@ from services.mysql.instance_from_rows import (
     apply_variables,
 )
 from services.mysql.poll_queries import CLONE_VARIABLE, NEWER_SOURCE, STRICT_MODE, Topic
-from services.mysql.privileges import is_granted, missing_feature_privileges, missing_privileges
+from services.mysql.privileges import account_of, is_granted, missing_feature_privileges, missing_privileges
 
 __all__ = [
     "Answers",
@@ -182,7 +183,7 @@ def _apply_results(
     if changed(Topic.VARIABLES):
         instance = apply_variables(instance, answers[Topic.VARIABLES][0])
     if (
-        changed(Topic.CHANNELS, Topic.SOURCES, Topic.APPLIERS)
+        changed(Topic.CHANNELS, Topic.SOURCES, Topic.APPLIERS, Topic.DUMPS)
         or instance.server_id != own_id
         or instance.external_channels
     ):
@@ -215,6 +216,8 @@ def _apply_channels(instance: Instance, answers: Answers, policy: DiscoveryPolic
     instance = apply_stored_login(
         apply_ciphersuites(apply_replica_status(instance, channels), stored), stored
     )
+    if not instance.is_mariadb:  # its process list is not read at every poll
+        instance = apply_worker_states(instance, answers.get(Topic.DUMPS, []))
     return apply_gtid_assignment(
         instance, {text(row["Channel_Name"]) for row in answers.get(Topic.APPLIERS, [])}
     )
@@ -279,6 +282,7 @@ def _privilege_fields(version: str, answers: Answers, policy: DiscoveryPolicy) -
     lacking = (missing.description if missing else "", _strict_mode_problem(answers.get(Topic.PLUGINS, [])))
     return {
         "replication_credentials_available": policy.has_credentials or kept,
+        "account": account_of(answers.get(Topic.GRANTS, [])),
         "lacking_privileges": "; ".join(filter(None, lacking)),
         "missing_grant": missing.statement if missing else "",
         "lacks_clone_plugin": CLONE_VARIABLE not in named_values(answers.get(Topic.PLUGINS, [])),

@@ -179,7 +179,7 @@ def regular_queries(
     queries: tuple[PollQuery, ...], with_readers: bool, with_events: bool, with_settings: bool
 ) -> tuple[PollQuery, ...]:
     """Return the queries of a poll that omits the rare ones."""
-    settings = Topic.MASTER_SETTINGS, Topic.SOURCES, Topic.BLOCKED_HOSTS
+    settings = Topic.MASTER_SETTINGS, Topic.SOURCES, Topic.BLOCKED_HOSTS, Topic.GRANTS
     wanted = {Topic.EVENTS: with_events, **dict.fromkeys(settings, with_settings)}
     return tuple(
         query

@@ -8,7 +8,7 @@ from operator import itemgetter
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance
 from services.model.progress import Progress
-from services.mysql.channels_from_rows import DISK_FULL_STATES
+from services.mysql.channels_from_rows import DISK_FULL_STATES, LOCK_WAIT_STATES
 from services.mysql.dialect import modern_column_name
 from services.mysql.poll_queries import PollQuery, Topic
 from services.mysql.reply_pattern import ReplyPattern
@@ -32,14 +32,15 @@ _CHANGING = frozenset({*_READ, *_UNUSED})
 """The columns that change in normal operation, by their MySQL 8.4 names."""
 _USED_SEMI_SYNC_STATUS = ("_status", "_clients", "_no_tx")
 """The endings of the semi-sync status variables that an instance holds. The others are statistics."""
-_DISK_FULL = frozenset(state.encode() for state in DISK_FULL_STATES)
+_BLOCKED = frozenset(state.encode() for state in DISK_FULL_STATES | LOCK_WAIT_STATES)
 
 
 def has_plain_progress(instance: Instance) -> bool:
     """Return whether a `ProgressReader` can follow the server: it has at most one, ordinary channel."""
     if instance.external_channels or instance.is_galera_node or instance.group_state not in ("", "OFFLINE"):
         return False
-    return len(instance.channels) == bool(instance.master_key.hostname) and not instance.waits_for_disk_space
+    is_blocked = instance.waits_for_disk_space or instance.applier_lock_wait
+    return len(instance.channels) == bool(instance.master_key.hostname) and not is_blocked
 
 
 class ProgressReader:
@@ -85,7 +86,7 @@ class ProgressReader:
             exec_position, relay_file, relay_position, retrieved, io_position, behind, io_state, sql_state,
             uptime,
         ) = self._pick(values)  # fmt: skip
-        if io_state in _DISK_FULL or sql_state in _DISK_FULL:
+        if io_state in _BLOCKED or sql_state in _BLOCKED:
             return None
         try:
             lag = None if behind is None else max(0, int(behind))

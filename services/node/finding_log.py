@@ -163,7 +163,14 @@ class FindingLog:
             outlook = build_outlook(supposed, settings, replace(self._holding, acting="any", store_error=""))
         is_automatic = may_act(cluster, settings, replace(self._holding, acting="any"))
         verdict = verdict_of(
-            family, topology, entries, policy, outlook=outlook, running=running, is_automatic=is_automatic
+            family,
+            topology,
+            entries,
+            policy,
+            outlook=outlook,
+            running=running,
+            slow_switches=self._holding.slow_switches,
+            is_automatic=is_automatic,
         )
         log = self._logs.setdefault(_name_of(family), _ClusterLog())
         present = {(finding.code, finding.server): finding for finding in verdict.findings}
@@ -171,7 +178,7 @@ class FindingLog:
         for finding in ended:
             self._announce_end(finding, cluster)
         for finding in began:
-            self._announce(remedy_checker(family, topology, settings).checked(finding), cluster)
+            self._announce(remedy_checker(family, topology, settings, entries).checked(finding), cluster)
         if not log.logged and not log.differs_since:
             del self._logs[_name_of(family)]
 
@@ -211,7 +218,10 @@ def _clusters_held_differently(before: RecoveryBlockers, after: RecoveryBlockers
     """Return the ids of the clusters whose changes or switches differ. "" stands for all clusters."""
 
     def states(holding: RecoveryBlockers) -> set[tuple[str, object]]:
-        runs = ((run.analysis_entry.cluster_id, (run.uid, run.is_running)) for run in holding.recoveries)
+        runs = (
+            (run.analysis_entry.cluster_id, (run.uid, run.is_running, run.uid in holding.slow_switches))
+            for run in holding.recoveries
+        )
         switches = ((switch.cluster_id, switch.ends_at) for switch in holding.off)
         return {*((key.partition("/")[0], state) for key, state in runs if key), *switches}
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from services.leadership.raft.status import MemberStatus
 from services.model.node_fault import NodeFault
 
-__all__ = ["LeaderInfo", "NodeIdentity", "NodeStatus"]
+__all__ = ["LeaderInfo", "NodeIdentity", "NodeStatus", "vital_host"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,3 +59,13 @@ class LeaderInfo:
     term: int = 0
     lease_seconds: float = field(default=0.0, compare=False)
     """The time left on this node's lease unless it is renewed, or 0 if this node is not the leader."""
+
+
+def vital_host(status: NodeStatus) -> str:
+    """Return the name of this node's host if no node could lead without it, and otherwise ""."""
+    if (raft := status.raft) is not None:
+        others = [name for name in raft.peers if name != raft.advertise and name in raft.reached]
+        is_vital = 2 * len(others) <= len(raft.peers)
+    else:
+        is_vital = all(node.hostname == status.hostname for node in status.available_nodes)
+    return status.hostname if is_vital else ""

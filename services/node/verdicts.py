@@ -9,7 +9,7 @@ from functools import partial
 from services.analysis import ReplicationAnalysis
 from services.analysis.families import Family
 from services.analysis.outlook_findings import NO_PROSPECT, Holdup, Prospect
-from services.analysis.planned_work import PlannedWork
+from services.analysis.planned_work import PlannedWork, SlowSwitch
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.remedies import RemedyChecker
 from services.analysis.verdict import Verdict, judge
@@ -17,9 +17,10 @@ from services.config import Settings, settings_for
 from services.healing.rebuild_planner import cluster_id_of_lock_key
 from services.host.times import utc_now
 from services.model.keys import InstanceKey
-from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
+from services.model.records.recoveries import OPERATION, Recovery
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.inventory import Inventory
+from services.node.slow_switches import is_switch, read_slow_switches
 from services.planning.operations.kinds import kind_of
 from services.policies.operations import operation_policy
 from services.recovery.failover.outlook import Effect, Outlook, RecoveryBlockers
@@ -41,7 +42,9 @@ async def read_stored_blockers(store: Store) -> RecoveryBlockers:
     try:
         recoveries = await store.recoveries.holding(utc_now())
         return RecoveryBlockers(
-            recoveries=recoveries, off=await store.registrations.recoveries_off(utc_now())
+            recoveries=recoveries,
+            slow_switches=await read_slow_switches(store, recoveries, utc_now()),
+            off=await store.registrations.recoveries_off(utc_now()),
         )
     except StoreError as error:
         return RecoveryBlockers(store_error=str(error))
@@ -71,6 +74,7 @@ def verdict_of(
     *,
     outlook: Outlook | None,
     running: Mapping[str, list[Recovery]],
+    slow_switches: Mapping[str, SlowSwitch] | None = None,
     is_automatic: bool = False,
 ) -> Verdict:
     """Judge a cluster. The commands in the result have not been checked yet."""
@@ -81,7 +85,8 @@ def verdict_of(
         runs = [*runs, *(run for run in elsewhere if run.analysis_entry.analyzed_instance_key == own)]
     work = PlannedWork(
         is_automatic=is_automatic,
-        is_switching=any(run.recovery_type not in (OPERATION, NOT_MASTER_RECOVERY) for run in runs),
+        is_switching=any(map(is_switch, runs)),
+        slow_switch=next(filter(None, ((slow_switches or {}).get(run.uid) for run in runs)), None),
         subjects=frozenset(
             run.analysis_entry.analyzed_instance_key for run in runs if run.recovery_type == OPERATION
         ),
@@ -110,6 +115,12 @@ def _prospect_of(outlook: Outlook) -> Prospect:
     return Prospect(decided, next(iter(supposed.survival), None), tuple(holdups))
 
 
-def remedy_checker(family: Family, topology: Topology, settings: Settings) -> RemedyChecker:
+def remedy_checker(
+    family: Family,
+    topology: Topology,
+    settings: Settings,
+    entries: Mapping[InstanceKey, ReplicationAnalysis] | None = None,
+) -> RemedyChecker:
     own = settings_for(settings, family.cluster.name, family.cluster.alias)
-    return RemedyChecker(family, topology, partial(operation_policy, own), bool(own.RebuildProcesses))
+    policy_of = partial(operation_policy, own)
+    return RemedyChecker(family, topology, policy_of, bool(own.RebuildProcesses), entries or {})

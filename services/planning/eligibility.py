@@ -10,10 +10,12 @@ from services.model.addresses import match_nothing
 from services.model.advice import Command
 from services.model.binlog_gap import updates_variable
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
+from services.model.filters import ignores_only_system_schemas
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.rejoin_state import copy_completion_commands, is_refused_by_source, rebuild_advice
+from services.model.topology.merging import has_lossless_settings
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.fitness import why_closed
 
@@ -23,6 +25,7 @@ __all__ = [
     "promotion_rule_rank",
     "replicates_by_gtid",
     "restrict_to_co_master",
+    "tolerates_filters",
     "why_too_far_behind",
 ]
 
@@ -131,13 +134,21 @@ def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy,
         bans.append(f"does not log replicated transactions ({updates_variable(replica)} is OFF)")
     if replica.key in policy.unfit:
         bans.append(policy.unfit[replica.key])
-    if replica.has_replication_filters and not is_imposed:
-        bans.append("has replication filters")
+    if replica.has_replication_filters and not (is_imposed or tolerates_filters(failed, replica, policy)):
+        bans.append(
+            f"has replication filters{f' ({rules})' if (rules := replica.replication_filters) else ''}"
+        )
     if replica.numbers_anonymous:
         bans.append("assigns GTIDs to anonymous transactions (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)")
     if replica.has_several_sources:
         bans.append("has several sources, which would keep writing to it")
     return [*bans, *_takeover_bans(failed, replica, policy, errant)] if policy.is_takeover else bans
+
+
+def tolerates_filters(failed: Instance, replica: Instance, policy: PromotionPolicy) -> bool:
+    """Return whether a filtered replica may be promoted. A lossless cluster promises every write."""
+    is_lossless = policy.durability.is_managed or has_lossless_settings(failed)
+    return not (is_lossless or policy.is_regrouping) and ignores_only_system_schemas(replica)
 
 
 def _keeps_a_source(failed: Instance, replica: Instance, policy: PromotionPolicy) -> bool:

@@ -90,6 +90,12 @@ class JournalStore(StorePart):
         statement = select(table).where(table.c.recovery_uid == uid).order_by(table.c.id)
         return await self._read_rows(statement, _entry_from_row)
 
+    async def last_entry(self, uid: str, kind: str) -> JournalEntry | None:
+        table = RECOVERY_JOURNAL
+        statement = select(table).where(table.c.recovery_uid == uid, table.c.kind == kind)
+        newest = await self._read_rows(statement.order_by(table.c.id.desc()).limit(1), _entry_from_row)
+        return next(iter(newest), None)
+
     async def open_recoveries(self) -> tuple[OpenRecovery, ...]:
         """Return all unfinished recoveries with their journals, oldest first, from one snapshot."""
         return await self._database.read(read_open_recoveries)

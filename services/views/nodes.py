@@ -14,7 +14,7 @@ from services.node.interface import Node
 from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.views.words import join_words, pluralize
 
-__all__ = ["Nodes", "describe_nodes", "node_display_names", "terms_from_audit"]
+__all__ = ["Nodes", "describe_lost_members", "describe_nodes", "node_display_names", "terms_from_audit"]
 
 _MINUTE = 60
 
@@ -115,6 +115,12 @@ def describe_nodes(node: Node, terms: Sequence[Term]) -> Nodes:
         nodes=states,
         terms=tuple(replace(term, node=names.get(term.node, term.node)) for term in terms),
     )
+
+
+def describe_lost_members(node: Node) -> str:
+    status = node.status()
+    states = () if status.raft is None else tuple(_raft_nodes(status, node.acting(), node))
+    return _fault_tolerance(status, states)[1] if any(state.tone == "down" for state in states) else ""
 
 
 def _raft_nodes(status: NodeStatus, acting: LeaderInfo, node: Node) -> Iterator[NodeState]:

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.families import Family, families_of
 from services.analysis.finding import Finding
+from services.analysis.remedies import RemedyChecker
 from services.analysis.tested_readiness import untested_needs
 from services.analysis.verdict import Verdict
-from services.config import Settings
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -22,6 +22,7 @@ from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.measuring.past import ReplicationHistory
 from services.node.interface import Node
+from services.node.status import vital_host
 from services.node.verdicts import may_act, read_stored_blockers, remedy_checker, running_changes, verdict_of
 from services.planning.operations.kinds import Driver, kind_of
 from services.policies.analysis import analysis_policy
@@ -123,6 +124,7 @@ def _with_node_state(node: Node, stored: RecoveryBlockers) -> RecoveryBlockers:
         stored,
         acting=leader.node if status.is_leader or is_follower else "",
         is_follower=is_follower,
+        vital_host=vital_host(status),
         faults=() if is_follower else status.faults,
         enabled=node.global_recoveries_enabled,
         not_acted_upon={finding.analyzed_instance_key: finding.obstacles for finding in node.analysis},
@@ -159,7 +161,7 @@ class OverviewCache:
             topology, analysis, settings = node.topology, node.analysis, node.settings
             minute = int(time.time() // 60)
             enabled, status = node.global_recoveries_enabled, node.status()
-            acting = f"{node.acting().node} {status.is_leader} {status.faults}"
+            acting = f"{node.acting().node} {status.is_leader} {status.faults} {vital_host(status)}"
             inputs = (topology, analysis, settings, stored, minute, enabled, acting)
             if self._cached is None or not _same_inputs(inputs, self._inputs):
                 self._cached = await self._build(node, topology, analysis, stored)
@@ -235,14 +237,18 @@ class OverviewCache:
                 policy,
                 outlook=outlook,
                 running=running,
+                slow_switches=holding.slow_switches,
                 is_automatic=is_automatic,
             )
+            if verdict.findings:
+                checker = remedy_checker(family, topology, node.settings, findings)
+                verdict = self._with_checked_remedies(verdict, supposed, checker)
             lines.append(
                 _build_line(
                     family,
                     outlook,
                     about,
-                    verdict=self._with_checked_remedies(verdict, family, supposed, topology, node.settings),
+                    verdict=verdict,
                     entry=findings.get(cluster.master_key),
                     running=running.get(cluster.id, ()),
                     topology=topology,
@@ -263,23 +269,15 @@ class OverviewCache:
         )
 
     def _with_checked_remedies(
-        self,
-        verdict: Verdict,
-        family: Family,
-        supposed: FailurePrediction,
-        topology: Topology,
-        settings: Settings,
+        self, verdict: Verdict, supposed: FailurePrediction, checker: RemedyChecker
     ) -> Verdict:
         """Check a remedy again only if it is new, or the cluster has changed enough for a new outlook."""
-        if not verdict.findings:
-            return verdict
-        earlier, known = self._remedies.get(family.cluster.name, (None, {}))
-        checker = remedy_checker(family, topology, settings)
+        earlier, known = self._remedies.get(supposed.cluster.name, (None, {}))
         checked = {
             finding: known[finding] if earlier is supposed and finding in known else checker.checked(finding)
             for finding in verdict.findings
         }
-        self._remedies[family.cluster.name] = supposed, checked
+        self._remedies[supposed.cluster.name] = supposed, checked
         return Verdict(tuple(checked.values()))
 
 

@@ -14,6 +14,7 @@ from services.model.cluster import Cluster
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.lossless import unsafe_settings
+from services.model.plurals import name_list
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.outside_readers import outside_readers
 from services.model.topology.tree import Topology
@@ -21,6 +22,7 @@ from services.model.versions import Version
 from services.planning.fitness import drawbacks, why_closed
 from services.planning.plan import FailoverPlan
 from services.recovery.failover.outlook import Effect, Outlook
+from services.recovery.failover.shared_hosts import SEPARATE_HOST
 
 __all__ = ["readiness_issues", "readiness_notes"]
 
@@ -67,6 +69,14 @@ def readiness_issues(outlook: Outlook, topology: Topology, verdict: Verdict) -> 
     return list(dict.fromkeys(issues))
 
 
+def _shared_host_notes(outlook: Outlook) -> Iterator[str]:
+    if local := [server.key for server in outlook.beside_node]:
+        yield (
+            f"if the only node runs here, it is on the same host as {name_list(local)}, and nothing recovers "
+            f"the cluster when that host is lost: {SEPARATE_HOST}"
+        )
+
+
 def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     """Return notes on limitations that do not affect whether a failover succeeds."""
     rehearsal = outlook.supposed.rehearsal
@@ -78,6 +88,7 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
     untested = "; ".join(untested_needs(master, replicas, is_testing=False)) if master else ""
     return [
         *([f"not tested: {untested}"] if untested else []),
+        *_shared_host_notes(outlook),
         *delays,
         *caveats,
         *_fitness_notes(outlook, replicas),

@@ -100,6 +100,10 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
         text = "writes may be lost"
     else:
         text = "last writes lost"
+    if successor is not None and successor.has_replication_filters:
+        text += ", and its accounts and data may differ, because it has replication filters"
+    if master is not None and any(server.key == master.key for server in outlook.beside_node):
+        text += ", but not if its host is lost, because orchestray runs on the same host"
     key = rehearsal.decided.successor
     return FailoverPrediction(
         outcome="safe" if is_safe else "loss",

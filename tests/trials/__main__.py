@@ -28,6 +28,7 @@ from tests.trials.readiness_trial import with_mistake
 from tests.trials.rig import Rig
 from tests.trials.scenario import Scenario, Surroundings, scenario_of
 from tests.trials.server_settings import needs_keyring
+from tests.trials.sites.scenario import SiteScenario, site_scenario_of
 from tests.trials.surroundings import with_surroundings
 from tests.trials.topologies.walk import TopologyWalk, topology_walk_of
 from tests.trials.verdict import Outcome, TrialVerdict
@@ -36,7 +37,7 @@ from tests.trials.walks.tiers import PROMISED_TIERS, tier_of
 from tests.trials.walks.walk import Walk
 
 _VIOLATION, _SETUP_ERROR, _INTERRUPTED = 1, 3, 130
-Trial = Scenario | Walk | TopologyWalk | BriefScenario
+Trial = Scenario | Walk | TopologyWalk | BriefScenario | SiteScenario
 
 
 def main() -> int:
@@ -89,14 +90,14 @@ def _run(args: argparse.Namespace, scenarios: list[Trial], logs: Path) -> dict[s
             rig.prepare_topologies()
         elif args.brief:
             rig.prepare_brief_trials(cleanup, scenarios)
-        elif not args.walk:
+        elif not (args.walk or args.sites):
             if any(map(needs_keyring, scenarios)):
                 rig.prepare_keyrings(cleanup)
             rig.start_shared_node(cleanup, scenarios)
         if rig.node:
             cleanup.callback(lambda: (logs / "node.log").write_text(rig.node.log_text))
         run = rig.topology_walk if args.topologies else rig.walk if args.walk else rig.run
-        run = rig.brief_trial if args.brief else run
+        run = rig.brief_trial if args.brief else rig.site_trial if args.sites else run
         pool = ThreadPoolExecutor(args.jobs)
         cleanup.callback(pool.shutdown, cancel_futures=True)
         running = {
@@ -119,6 +120,7 @@ def _report(args: argparse.Namespace, scenario: Trial, verdict: TrialVerdict, lo
     replay += ["--walk", "--tiers", *map(str, args.tiers)] if args.walk else []
     replay += ["--topologies"] if args.topologies else []
     replay += ["--brief"] if args.brief else []
+    replay += ["--sites"] if args.sites else []
     replay += ["--readiness"] if args.readiness else []
     replay += ["--managed"] if args.managed else []
     replay += [f"--{name}={value}" for name in ("mysql", "mariadb") if (value := getattr(args, name))]
@@ -143,6 +145,7 @@ def _arguments() -> argparse.Namespace:
     )
     mode("--readiness", action="store_true", help="break an account first: `show` must predict the failover")
     mode("--brief", action="store_true", help="a fault that ends, under a crowd: writes must resume in 10 s")
+    mode("--sites", action="store_true", help="an ordinary site, whose DBA does what `show` prints")
     add("--tiers", type=int, nargs="+", choices=(1, 2, 3), default=PROMISED_TIERS, help="of walks (1 2)")
     add("--plain", action="store_true", help="without the drawn server settings, reader and ailments")
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
@@ -155,9 +158,9 @@ def _arguments() -> argparse.Namespace:
     add("--set", type=_setting, action="append", default=[], metavar="KEY=JSON", help="a setting of the node")
     args = parser.parse_args()
     kind = TopologyWalk if args.topologies else Walk if args.walk else Scenario
-    kind = BriefScenario if args.brief else kind
+    kind = BriefScenario if args.brief else SiteScenario if args.sites else kind
     if args.plain and kind is not Scenario:
-        parser.error("--plain does not apply to walks or brief trials")
+        parser.error("--plain does not apply to walks, brief trials or site trials")
     try:
         args.trials = [scenario for word in args.trials for scenario in _scenarios(word, kind, args)]
     except argparse.ArgumentTypeError as error:
@@ -183,8 +186,8 @@ def _scenarios(word: str, kind: type[Trial], args: argparse.Namespace) -> list[T
 
 
 def _draw(seed: int, args: argparse.Namespace) -> Trial:
-    if args.brief:
-        return brief_scenario_of(seed)
+    if args.brief or args.sites:
+        return brief_scenario_of(seed) if args.brief else site_scenario_of(seed)
     if args.walk:
         return walk_of(seed, args.tiers)
     if args.topologies:

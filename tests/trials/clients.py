@@ -47,6 +47,10 @@ class Clients:
     def writes(self) -> list[Write]:
         return list(self._writes.copy().values())
 
+    @property
+    def is_idle(self) -> bool:
+        return self.paused or self._stopped.is_set()
+
     def start(self, route: Route | None = None) -> None:
         self._route = route
         for client in itertools.product(self._cluster.servers, {False, self._cluster.scenario.privileged}):

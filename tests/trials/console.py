@@ -56,20 +56,20 @@ class Console:
     def __init__(self, node: Node, cluster: Cluster) -> None:
         self.replies: dict[str, Any] = {}
         """The last reply to each request, kept if the trial fails."""
-        self._node, self._cluster = node, cluster
+        self.node, self._cluster = node, cluster
         self._earlier: set[int] = set()
         self._successors: set[str] = set()
 
     def call(self, route: str, *servers: str, then: str = "") -> Any:
         keys = [f"{self._cluster[name].host}/{self._cluster[name].port}" for name in servers]
         path = "/".join(filter(None, (route, *keys, then)))
-        self.replies[path] = self._node.api(path, SETUP_SECONDS)
+        self.replies[path] = self.node.api(path, SETUP_SECONDS)
         return self.replies[path]
 
     def operate(self, command: str, *servers: str, dry_run: bool) -> Reply:
         keys = "/".join(f"{self._cluster[name].host}/{self._cluster[name].port}" for name in servers)
         path = f"{command}/{keys}{'?dry-run=true' * dry_run}"
-        reply = self.replies[path] = self._node.get(path, _COMMAND_SECONDS)[1]
+        reply = self.replies[path] = self.node.get(path, _COMMAND_SECONDS)[1]
         details = reply["Details"] if isinstance(reply["Details"], dict) else {}
         text = self.with_names("; ".join([reply["Message"], *details.get("Notes", ())]))
         steps = self._steps(details["UID"]) if details.get("UID") and not dry_run else ""
@@ -79,7 +79,7 @@ class Console:
     def instances(self) -> dict[str, dict[str, Any]]:
         """Return the servers of all trials, by address."""
         return {
-            key_of(instance["Key"]): instance for instance in self._node.api("all-instances", SETUP_SECONDS)
+            key_of(instance["Key"]): instance for instance in self.node.api("all-instances", SETUP_SECONDS)
         }
 
     def discover(self) -> None:
@@ -87,7 +87,7 @@ class Console:
             self.call("discover", name)
         path = f"cluster/{self._cluster[MASTER].key}"
         keys = {str(server.key) for server in self._cluster.servers.values()}
-        wait_until(lambda: keys <= {*keys_of(self._node.try_api(path, 5) or ())}, SETUP_SECONDS, "discovery")
+        wait_until(lambda: keys <= {*keys_of(self.node.try_api(path, 5) or ())}, SETUP_SECONDS, "discovery")
 
     def refresh(self, names: Iterable[str]) -> None:
         """Poll now, instead of waiting for the next regular poll."""
@@ -128,7 +128,7 @@ class Console:
 
     def attempt(self, command: str) -> tuple[bool, str]:
         """Run a command, and return whether it succeeded and what it printed."""
-        environment = {**os.environ, "ORCHESTRATOR_API": f"{self._node.url}/api"}
+        environment = {**os.environ, "ORCHESTRATOR_API": f"{self.node.url}/api"}
         try:
             done = orchestray(
                 *shlex.split(command)[1:], environment=environment, timeout_seconds=_COMMAND_SECONDS
@@ -191,7 +191,7 @@ class Console:
 
     def files(self) -> dict[str, str]:
         """Return the files to keep: the node's replies, and its log lines about this cluster."""
-        output = self._node.log_text
+        output = self.node.log_text
         pairs = zip(output.splitlines(), self.with_names(output).splitlines(), strict=True)
         lines = [named for line, named in pairs if named != line]
         replies = self.with_names(json.dumps(self.replies, indent=1))

@@ -8,8 +8,9 @@ from contextlib import ExitStack
 
 from tests.trials.operations import PAUSE_SECONDS, OperationEvidence, judge_operation
 from tests.trials.scenario import NOT_APPLYING, Condition
+from tests.trials.show_watch import critical_lines
 from tests.trials.trial import Trial, within
-from tests.trials.verdict import TrialVerdict
+from tests.trials.verdict import TrialVerdict, with_violations
 
 _CONVERGE_SECONDS = 20
 
@@ -26,6 +27,7 @@ class OperationTrial(Trial):
             self._note("operation")
             began = time.monotonic()
             assert within(_CONVERGE_SECONDS, lambda: bool(clients.committing(began))), "no client commits"
+            logged = len(console.files()["node.log"])
             reply = console.operate(*self._scenario.operation, dry_run=False)
             replied = time.monotonic()
             time.sleep(1.2 * PAUSE_SECONDS)
@@ -52,7 +54,8 @@ class OperationTrial(Trial):
             return not any(evidence.missing.values())
 
         within(_CONVERGE_SECONDS, converged)
-        return judge_operation(evidence)
+        alarms = critical_lines(console.files()["node.log"][logged:]) if reply.ok else []
+        return with_violations(judge_operation(evidence), alarms)
 
 
 def _is_repaired(evidence: OperationEvidence, name: str) -> bool:

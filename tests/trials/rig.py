@@ -33,6 +33,9 @@ from tests.trials.readiness_trial import ReadinessTrial
 from tests.trials.route import route_hook
 from tests.trials.scenario import NODE, Scenario
 from tests.trials.server_settings import needs_keyring, with_local_keyrings
+from tests.trials.sites.scenario import SiteScenario
+from tests.trials.sites.site import NODE_SETTINGS, OrdinarySite
+from tests.trials.sites.trial import SiteTrial
 from tests.trials.topologies.names import HostNames
 from tests.trials.topologies.trial import run_topology_walk
 from tests.trials.topologies.walk import TopologyWalk
@@ -154,6 +157,18 @@ class Rig:
                 cleanup.callback(self._network.remove_host, node.name)
                 cleanup.callback(node.destroy)
             return BriefTrial(site, node).run(self._starting, logs, keep=keep)
+
+    def site_trial(self, scenario: SiteScenario, logs: Path, *, keep: bool) -> TrialVerdict:
+        """Run a site trial. It has a node of its own, because remedies change the configuration."""
+        folder, program = self._folder / f"s{next(self._numbers)}", self._programs[scenario.flavour]
+        folder.mkdir()
+        site = OrdinarySite(scenario, program, self._accounts, self._network, folder)
+        with ExitStack() as cleanup:
+            node = self._new_node(self._network.host(site.node_name), NODE_SETTINGS)
+            cleanup.callback(shutil.rmtree, node.folder, ignore_errors=True)
+            cleanup.callback(self._network.remove_host, node.name)
+            cleanup.callback(node.destroy)
+            return SiteTrial(site, node).run(self._starting, logs, keep=keep)
 
     def run(self, scenario: Scenario, logs: Path, *, keep: bool) -> TrialVerdict:
         folder = self._folder / f"t{next(self._numbers)}"

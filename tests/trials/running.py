@@ -15,6 +15,7 @@ from pydantic import TypeAdapter
 from tests.support.hosts.namespaces import why_no_namespaces
 from tests.trials.brief.scenario import BriefScenario
 from tests.trials.scenario import Scenario
+from tests.trials.sites.scenario import SiteScenario
 from tests.trials.verdict import TrialVerdict
 from tests.trials.walks.walk import Walk
 
@@ -23,7 +24,7 @@ _RUN_SECONDS = 860  # within the timeout of a test
 
 
 def run_trials(
-    scenarios: Iterable[Scenario | Walk | BriefScenario], folder: Path, *options: str
+    scenarios: Iterable[Scenario | Walk | BriefScenario | SiteScenario], folder: Path, *options: str
 ) -> dict[str, TrialVerdict]:
     """Run the trials and return their verdicts by name. ``options`` are those of ``scripts/trials``."""
     if reason := why_no_namespaces():

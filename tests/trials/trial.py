@@ -22,8 +22,10 @@ from tests.trials.monitoring import MonitoringCheck
 from tests.trials.oracle import Duty, counts_as_master, expect, master_fails, must_converge
 from tests.trials.preparation import Preparation
 from tests.trials.route import Route
+from tests.trials.saving import save_trial
 from tests.trials.scenario import MASTER, RESTARTS, Condition
-from tests.trials.verdict import Outcome, TrialVerdict, judge, with_monitoring_violations
+from tests.trials.show_watch import ShowWatch
+from tests.trials.verdict import Outcome, TrialVerdict, judge, with_monitoring_violations, with_violations
 
 _WATCH_SECONDS = 10  # a healthy master is watched for this long
 _LAG_SECONDS = 2  # lagging replicas stay blocked for this long after the fault
@@ -38,6 +40,7 @@ class Trial:
         self._cluster, self._console, self._scenario = cluster, console, cluster.scenario
         self._clients = Clients(cluster)
         self._monitoring = MonitoringCheck(cluster, console)
+        self._watch = ShowWatch(console.node, cluster, is_excused=lambda _: self._clients.is_idle)
         self._evidence: Evidence | None = None
         self._fault_at = 0.0
         self._timeline: list[str] = []
@@ -52,6 +55,7 @@ class Trial:
                     self._note("starting the servers")
                     self._cluster.start(cleanup)
                 verdict = self._verdict(cleanup, starting)
+                verdict = with_violations(verdict, self._watch.violations(self._clients.writes))
                 self._monitoring.check_phantom_servers()
                 verdict = with_monitoring_violations(verdict, self._monitoring.evidence)
             except Exception as error:
@@ -75,6 +79,8 @@ class Trial:
         preparation = Preparation(cluster, clients, console, cleanup)
         preparation.run()
         console.ignore_earlier_recoveries()
+        self._watch.start()
+        cleanup.callback(self._watch.stop)
         return preparation
 
     def _play(self, cleanup: ExitStack) -> Evidence:
@@ -258,24 +264,12 @@ class Trial:
         self._timeline.append(f"{time.strftime('%H:%M:%S')} {text}")
 
     def _save(self, logs: Path, verdict: TrialVerdict) -> None:
-        servers = self._cluster.servers
-        lines = [
-            str(self._scenario),
-            " ".join(f"{name}={server.key}" for name, server in servers.items()),
-            *self._timeline,
-            f"{verdict.outcome.value}: {verdict.why}",
-            *(f"{violation.rule}: {violation.text}" for violation in verdict.violations),
-        ]
         files = {
-            "trial.log": "\n".join([*lines, ""]),
-            "scenario.json": json.dumps(asdict(self._scenario), indent=1),
             "evidence.json": json.dumps(self._evidence and asdict(self._evidence), indent=1),
+            "show.log": self._watch.timeline(),
             **self._console.files(),
-            **{f"{name}.err": server.log_tail(1000) for name, server in servers.items()},
         }
-        logs.mkdir(parents=True, exist_ok=True)
-        for name, text in files.items():
-            (logs / name).write_text(text)
+        save_trial(logs, self._scenario, self._cluster, self._timeline, verdict, files)
 
 
 def _check_prepared(evidence: Evidence) -> None:

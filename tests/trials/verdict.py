@@ -32,6 +32,7 @@ class Outcome(str, Enum):
     READY = "were OK, and failed over without a command"
     REMEDIED = "were not OK until their remedy, and then failed over"
     RESUMED = "resumed writes in time"
+    REPAIRED = "were healthy after the remedies that show printed"
     LISTED_LIMIT = "met a listed limit, whose command worked"
     VIOLATION = "violations"
     SETUP_ERROR = "set-up errors"
@@ -92,8 +93,12 @@ def with_monitoring_violations(verdict: TrialVerdict, evidence: Monitoring) -> T
         *(f"a transaction stays open on {name}" for name in evidence.open_transactions),
         *["ALTER TABLE is blocked on a table that the node reads"] * evidence.is_ddl_blocked,
     ]
-    violations = (*verdict.violations, *(Violation("monitoring", text) for text in texts))
-    return replace(verdict, outcome=Outcome.VIOLATION, violations=violations) if texts else verdict
+    return with_violations(verdict, [Violation("monitoring", text) for text in texts])
+
+
+def with_violations(verdict: TrialVerdict, more: list[Violation]) -> TrialVerdict:
+    violations = (*verdict.violations, *more)
+    return replace(verdict, outcome=Outcome.VIOLATION, violations=violations) if more else verdict
 
 
 def _outcome(evidence: Evidence, expected: Expectation) -> Outcome:

@@ -137,6 +137,8 @@ class Standing(TypedDict):
     Faults: list[str]
     """The errors and warnings that would make a failover by this node fail."""
     Warnings: list[str]
+    LostMembers: str
+    """Names the raft members that this node cannot reach, and what that means. Empty if there are none."""
     RecoveriesEnabled: bool
     RecoveriesOff: str
     """States when and by whom recoveries were disabled globally."""

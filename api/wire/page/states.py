@@ -22,7 +22,7 @@ from services.node.interface import Node
 from services.planning.plan import RankingEntry
 from services.store.store import Store
 from services.views.headline import ClusterHealth, Headline, build_headline
-from services.views.nodes import node_display_names
+from services.views.nodes import describe_lost_members, node_display_names
 from services.views.outcomes import is_planned
 from services.views.overview import ClusterLine, Overview
 from services.views.servers import count_transactions, link_state, queued_transactions
@@ -66,6 +66,7 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
         "Error": status.error,
         "Faults": list(status.faults),
         "Warnings": list(status.warnings),
+        "LostMembers": describe_lost_members(node),
         "RecoveriesEnabled": node.global_recoveries_enabled,
         "RecoveriesOff": describe_recoveries_off(off),
         "CountUnacknowledged": len(overview.unacknowledged),

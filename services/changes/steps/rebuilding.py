@@ -10,8 +10,11 @@ from contextlib import suppress
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.fencing import fence
+from services.changes.steps.read_only_start import arrange_read_only_start, undo_read_only_start
 from services.changes.steps.relay_logs import executed_on, parse_set
 from services.model.abilities import Ability
+from services.model.gtid import GtidSet
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
@@ -21,11 +24,13 @@ from services.mysql.connection import Connection, Row
 from services.mysql.errors import LostError, MySQLError, StatementError, secret_statement
 from services.mysql.literals import quoted_host, quoted_text
 from services.mysql.privileges import SHOW_GRANTS, missing_privileges
+from services.mysql.session import FencedSession
 from services.planning.plan import Step
+from services.planning.rejoin.prerequisites import INSTALL_CLONE
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions
 
-__all__ = ["check_can_copy"]
+__all__ = ["WrittenCopyError", "check_can_copy"]
 
 _NOT_SUPERVISED = 3707  # the clone is complete, and the server shuts down instead of restarting
 _POLL_SECONDS = 0.2
@@ -46,6 +51,10 @@ _MUST_MATCH = (
 )
 _RESTART_MARKER = "restart-pending.invalid:1"
 """A dummy entry in clone_valid_donor_list. Only a restart removes it, so its absence proves a restart."""
+
+
+class WrittenCopyError(StepFailedError):
+    """Raised if clients have written to the copy, as they would after another attempt."""
 
 
 async def _query(env: Environment, key: InstanceKey, *statements: str) -> list[list[Row]]:
@@ -78,8 +87,7 @@ async def check_can_copy(step: Step, env: Environment) -> str:
         versions.append(Version.parse(row["version"]).numbers)
         if "clone" not in plugins[key]:
             problems.append(
-                f"{key} lacks the clone plugin: add plugin-load-add = mysql_clone.so to its option file, "
-                "and restart"
+                f"{key} lacks the clone plugin: run {INSTALL_CLONE} there, with super_read_only off"
             )
         if missing := missing_privileges(row["version"], grants, [ability]):
             problems.append(f"on {key}, orchestray's account lacks {missing}")
@@ -137,6 +145,7 @@ async def copy_data(step: Step, env: Environment) -> None:
 
 async def _clone(step: Step, env: Environment) -> None:
     session, donor, number = await env.sessions.on(step.instance), step.source, str(step.number)
+    await arrange_read_only_start(session, step=number)
     (clock,) = await session.act(
         f"SET GLOBAL clone_valid_donor_list = {quoted_text(f'{donor},{_RESTART_MARKER}')}",
         session.dialect.allow_privileged_writes,  # super_read_only refuses CLONE
@@ -219,13 +228,36 @@ async def await_restart(step: Step, env: Environment) -> None:
             session = await env.sessions.on(step.instance)
             # Until it shuts down, the server is still reachable and reports its old GTIDs.
             if _has_restarted(await session.read(_DONORS)):
-                _check_copied(step, parse_set(session, step.gtid_set), await executed_on(session))
+                await _secure_copy(step, session)
                 return
         except MySQLError as error:
             why = str(error)
         await env.supervisor.reconsider(step, waited)
         await asyncio.sleep(_POLL_SECONDS)
     raise StepFailedError(step, f"it is not up after RebuildTimeoutSeconds: {why}")
+
+
+async def _secure_copy(step: Step, session: FencedSession) -> None:
+    """Fence the restarted server if it is writable, and check its transactions."""
+    if was_writable := not await session.is_read_only():
+        await fence(session, step=str(step.number))
+    wanted, executed = parse_set(session, step.gtid_set), await executed_on(session)
+    if was_writable and (written := await _own_transactions(session, executed - wanted)):
+        raise WrittenCopyError(
+            step,
+            f"it started writable, and clients wrote {written} before it was set read-only: add "
+            "read_only = ON to its option file",
+        )
+    _check_copied(step, wanted, executed)
+    if not session.dialect.mariadb:
+        await undo_read_only_start(session, step=str(step.number))
+
+
+async def _own_transactions(session: FencedSession, gtids: TransactionSet) -> TransactionSet:
+    (row,) = await session.read(f"SELECT @@server_{'id' if session.dialect.mariadb else 'uuid'} AS origin")
+    if isinstance(gtids, MariadbGtidSet):
+        return gtids - gtids.without([int(row["origin"])])
+    return gtids.only([str(row["origin"])]) if isinstance(gtids, GtidSet) else GtidSet.EMPTY
 
 
 def _check_copied(step: Step, wanted: TransactionSet, executed: TransactionSet) -> None:

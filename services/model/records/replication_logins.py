@@ -38,6 +38,8 @@ class LoginAttempt:
     server: InstanceKey
     user: str
     mark: str
+    account: str = ""
+    """The quoted name of the account that the login matched."""
     error: str = ""
     refusals: int = 0
     """The consecutive refused logins. It is 0 if the login works, even if a privilege is missing."""

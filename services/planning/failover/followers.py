@@ -15,7 +15,7 @@ from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.rejoin_state import has_unreadable_relay_log, rebuild_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
 from services.planning.compatibility import is_older, keeps_relay_log, why_cannot_follow_successor, why_purged
-from services.planning.eligibility import PromotionPolicy
+from services.planning.eligibility import PromotionPolicy, tolerates_filters
 from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, is_receiving
 from services.planning.plan import SemiSync, Step
@@ -241,7 +241,7 @@ def _why_incompatible(
     """Return why a re-pointed replica cannot be expected to apply the new master's transactions, or ""."""
     if is_user_unstored(follower.instance):
         return unstored_login_advice(follower.instance)
-    if chosen.instance.has_replication_filters:
+    if chosen.instance.has_replication_filters and not tolerates_filters(failed, chosen.instance, policy):
         return f"{chosen.key} has replication filters, so their data may differ"
     any_version = policy.lower_version_allowed or not is_older(failed, chosen.instance)
     rules = replace(policy.replication, lower_version_allowed=any_version)

@@ -18,6 +18,7 @@ from services.model.gtid import GtidSet
 from services.model.holdings import empty_set_for
 from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
+from services.model.rejoin_state import unsent_transactions
 
 __all__ = ["are_in_step", "extrapolate_replicas"]
 
@@ -100,6 +101,7 @@ def _mysql_advancer(master: Instance) -> _Advancer:
         for other in later:
             sent = sent | sent_to(other.executed_gtid_set, other.retrieved_gtid_set)
         received = (sent - executed - retrieved).without(master.cluster_record.uuids_of(replica.server_id))
+        received = received and received - unsent_transactions(replica, master)
         if _has_no_lag(replica) and (received or not executed >= retrieved):
             return replace(replica, executed_gtid_set=str(executed | retrieved | received))
         return replace(replica, retrieved_gtid_set=str(retrieved | received)) if received else replica

@@ -66,9 +66,19 @@ def rehearse(
     *,
     side_replicas: Sequence[Instance] = (),
     strays: Sequence[Instance] = (),
+    predicts_locks: bool = False,
 ) -> Rehearsal:
-    """Return the plan or refusal that a failover would produce now, including the ranking of the replicas."""
+    """Return the plan or refusal that a failover would produce now, including the ranking of the replicas.
+
+    ``predicts_locks`` assumes that a lock which blocks an SQL thread is neither released nor killed.
+    """
     seen, policy = extrapolate_replicas(master, replicas), restrict_to_co_master(master, replicas, policy)
+    blocked = {
+        replica.key: f"its SQL thread is blocked by a client ({replica.applier_lock_wait})"
+        for replica in replicas
+        if replica.is_applier_blocked and predicts_locks
+    }
+    policy = replace(policy, unfit={**blocked, **policy.unfit}, undrainable=policy.undrainable | set(blocked))
     frozen = FrozenCluster(
         cluster_id=cluster_id,
         failed=master,

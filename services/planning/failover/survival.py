@@ -119,11 +119,11 @@ def _predict_failover(
     if decided is None:
         return OutagePrediction(Outcome.NEEDS_HUMAN, "it has no replica", "add a replica")
     if isinstance(decided, Refusal):
-        fix = "start or fix the listed replicas"
+        fix = "repair the replicas as their findings say"
         if decided.cause.code is RefusalCode.NO_ELIGIBLE_REPLICA:
             fix = "add a replica that may be promoted, or change the listed setting"
         elif is_unprotected(master):
-            fix = "start, fix or rebuild a replica"
+            fix = "let a replica catch up, as the master's finding says"
         return OutagePrediction(Outcome.NEEDS_HUMAN, decided.reason, fix)
     if decided.closed:
         fix = "change that setting, or add a replica that may be promoted"

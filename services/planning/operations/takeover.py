@@ -19,6 +19,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.watched_backend import backend_warning
 from services.planning.compatibility import ReplicationPolicy, why_cannot_follow, why_cannot_follow_successor
+from services.planning.credentials import credentials_fix
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.external_sources import (
     attach_external_steps,
@@ -149,7 +150,7 @@ def _why_cannot_demote(master: Instance, policy: TakeoverPolicy) -> str:
     if master.is_mariadb and not master.is_replica and not policy.queries_account:
         return (
             f"{master.key} could not replicate from the new master, because MariaDB does not store the "
-            "replication account in a table: set ReplicationCredentialsQuery"
+            f"replication account in a table: {credentials_fix(master, ())}"
         )
     return ""
 

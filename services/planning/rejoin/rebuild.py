@@ -13,7 +13,12 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.plurals import name_list
 from services.model.records.durability_record import NO_RECORD
-from services.model.rejoin_state import skipped_transactions, why_not_comparable, written_with_id_of
+from services.model.rejoin_state import (
+    skipped_transactions,
+    unsent_transactions,
+    why_not_comparable,
+    written_with_id_of,
+)
 from services.model.tags import INCOMPLETE_COPY, SKIPPED_TRANSACTION, UNVERIFIED_TABLES
 from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
 from services.model.topology.merging import has_lossless_settings
@@ -26,8 +31,10 @@ from services.planning.operations.control_replication import disable_source_step
 from services.planning.operations.control_subject import step
 from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
+from services.planning.rejoin.prerequisites import missing_on_servers
 from services.planning.rejoin.rejoin import (
     RejoinRules,
+    UnknownAccountError,
     attach_steps,
     extra_transactions,
     has_leftover_channel,
@@ -72,6 +79,8 @@ class RebuildRequest:
     has_hook: bool = False
     is_automatic: bool = False
     accepts_loss: bool = False
+    trusts_polled_grants: bool = False
+    """Whether to refuse for plugins and privileges, which a real rebuild checks on the live servers."""
 
 
 def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) -> Plan | Refusal:
@@ -79,10 +88,21 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     try:
         target, master = servers.server(request.target), servers.server(request.master)
         is_new = _check_target(target, master, servers)
-        donor = _choose_donor(request, target, master, servers)
-        after = steps_after_copy(target, master, servers, rules, target.sql_delay_seconds)
+        unmet = []
+        if not request.has_hook and not _has_clone(target):
+            unmet.append(_hook_advice(target))
+        by_hook = request.has_hook or bool(unmet)
+        donor = _choose_donor(replace(request, has_hook=by_hook), target, master, servers)
+        try:
+            after = steps_after_copy(target, master, servers, rules, target.sql_delay_seconds)
+        except UnknownAccountError as error:
+            unmet.append(str(error))
     except MoveRefusedError as error:
         return Refusal.because(str(error))
+    if unmet or request.trusts_polled_grants:
+        unmet += missing_on_servers(target, donor, by_hook=by_hook, is_refused=bool(unmet))
+    if unmet:
+        return Refusal.because(" and ".join(unmet))
     method = CopyOptions(by_hook=request.has_hook)
     before = [
         step(
@@ -262,14 +282,19 @@ def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
     return not is_member
 
 
+def _has_clone(server: Instance) -> bool:
+    return not server.is_mariadb and Version.parse(server.version).numbers >= _MIN_CLONE_VERSION
+
+
+def _hook_advice(target: Instance) -> str:
+    script = ", such as the script of `orchestray template mariadb-rebuild`" if target.is_mariadb else ""
+    return (
+        f"{target.key} runs {target.version}, which does not support CLONE: set RebuildProcesses{script} "
+        "(see docs/operate/rebuild.md);"
+    )
+
+
 def _choose_donor(request: RebuildRequest, target: Instance, master: Instance, servers: Servers) -> Instance:
-    if not request.has_hook and (
-        target.is_mariadb or Version.parse(target.version).numbers < _MIN_CLONE_VERSION
-    ):
-        raise MoveRefusedError(
-            f"{target.key} runs {target.version}, which does not support CLONE: set RebuildProcesses (see "
-            "docs/operate/rebuild.md)"
-        )
     members = [
         peer for peer in servers if peer.cluster_name == master.cluster_name and peer.key != target.key
     ]
@@ -321,6 +346,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         (donor.sql_delay_seconds > 0, "is delayed"),
         (donor.has_several_sources, "is a multi-source replica"),
         (is_replica and _has_errant(donor, master), "has errant transactions"),
+        (unsent_transactions(donor, master), f"lacks transactions that {master.key} has not logged"),
         (skipped_transactions(donor, master), "has skipped transactions that carry its own server_id"),
         (
             is_replica and written_with_id_of(target, master) - parse_gtids_for(master, donor.executed),

@@ -26,6 +26,7 @@ from services.model.tags import INCOMPLETE_REWIND
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow, why_would_skip
+from services.planning.credentials import credentials_fix
 from services.planning.external_sources import detach_external_steps, why_filters_would_return
 from services.planning.failover.followers import stays_stopped
 from services.planning.operations.control_replication import disable_source_step, threads_to_keep
@@ -45,6 +46,7 @@ from services.planning.step_options import (
 __all__ = [
     "REJOIN",
     "RejoinRules",
+    "UnknownAccountError",
     "attach_steps",
     "extra_transactions",
     "has_leftover_channel",
@@ -55,6 +57,10 @@ __all__ = [
 ]
 
 REJOIN = "rejoin"
+
+
+class UnknownAccountError(MoveRefusedError):
+    """Raised if no server and no query supplies the replication account."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -258,10 +264,9 @@ def _channel_template(
         if has_own_channel and not old.is_mariadb:
             return old
         why = "MariaDB has no table for it" if old.is_mariadb else f"{new.key} has no reachable replica"
-        other_way = "" if old.is_mariadb else "attach another replica first, or "
-        raise MoveRefusedError(
-            f"the replication account for {old.key} is unknown, because {why}: {other_way}set "
-            "ReplicationCredentialsQuery"
+        raise UnknownAccountError(
+            f"the replication account for {old.key} is unknown, because {why}: "
+            f"{credentials_fix(new, servers)}"
         )
     return max(by_gtid, key=lambda replica: replica.semi_sync_replica_enabled, default=new)
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from services.model.binlog_gap import updates_variable
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
 from services.model.versions import Version
 from services.planning.setup.model import ServerSetup, SetupGoal
 
-__all__ = ["BootRisk", "boot_notes", "boot_risks", "truncates_by_semi_sync"]
+__all__ = ["BootRisk", "boot_notes", "boot_risks", "due_restart", "truncates_by_semi_sync"]
 
 _TRUNCATES_SINCE = (10, 6, 2)
 _FIXED_IN = ((10, 6, 19), (10, 11, 9), (11, 1, 6), (11, 2, 5), (11, 4, 3), (11, 5, 2))
@@ -55,6 +56,18 @@ def boot_notes(master: ServerSetup, goal: SetupGoal) -> Iterator[str]:
         )
     if _truncates_by_role(master) and not master.boots_writable:
         yield f"{key} was started with {_ROLE}: {_TRUNCATION}, so it may need a failover to resume writes"
+
+
+def due_restart(master: ServerSetup, goal: SetupGoal) -> str:
+    """Describe the restart that a plan leaves out, because it never restarts the master. Or return ""."""
+    server = master.instance
+    if not goal.is_managed or server.log_replica_updates_enabled:
+        return ""
+    return (
+        f"{server.key} runs without {updates_variable(server)}, so after a switch it cannot acknowledge "
+        "commits until it has restarted with that option: once its option file has it, run "
+        "`orchestray rolling-restart`"
+    )
 
 
 def truncates_by_semi_sync(server: ServerSetup) -> bool:

@@ -10,12 +10,16 @@ from typing import Any
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.model.versions import Version
+from services.planning.credentials import (
+    CREDENTIALS_QUERY,
+    CREDENTIALS_TABLE,
+    row_statement,
+    table_statements,
+)
 from services.planning.setup import costs
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 
 __all__ = [
-    "CREDENTIALS_QUERY",
-    "CREDENTIALS_TABLE",
     "can_acknowledge",
     "configuration_steps",
     "credentials_steps",
@@ -24,9 +28,6 @@ __all__ = [
     "rebuild_script_steps",
 ]
 
-CREDENTIALS_TABLE = "meta.replication"
-CREDENTIALS_QUERY = f"SELECT user, password FROM {CREDENTIALS_TABLE}"  # noqa: S608
-_COLUMNS = "user VARCHAR(80) PRIMARY KEY, password VARCHAR(80)"
 _REBUILD_SCRIPT = "/usr/local/bin/mariadb-rebuild"
 _RELOAD = "and reload a running node"
 
@@ -88,16 +89,10 @@ def credentials_steps(
     """Yield the steps for the credentials table, also if the key was set for another cluster's sake."""
     name = "ReplicationCredentialsQuery"
     if keys.get(name, goal.credentials_query) == CREDENTIALS_QUERY and not master.has_credentials_row:
-        statements = [
-            "CREATE DATABASE IF NOT EXISTS meta",
-            f"CREATE TABLE IF NOT EXISTS {CREDENTIALS_TABLE} ({_COLUMNS})",
-            *([f"GRANT SELECT ON {CREDENTIALS_TABLE} TO {master.account}"] if master.account else []),
-        ]
+        statements = table_statements(master.account)
         text = "create a table for the replication account, which takeovers and rejoins need"
         yield from master.sql(text, master.unlocked(statements), costs.CREDENTIALS)
-        user = next(filter(None, (replica.instance.replication_user for replica in replicas)), "USER")
-        quoted = user.replace("'", "''")
-        insert = f"REPLACE INTO {CREDENTIALS_TABLE} VALUES ('{quoted}', 'PASSWORD')"  # noqa: S608
+        insert = row_statement(replica.instance for replica in replicas)
         text = "run this with the replication account's password in place of PASSWORD"
         lines = tuple(f"{statement};" for statement in master.unlocked([insert]))
         yield SetupStep(Action.MANUAL, text, (master.instance.key,), lines)

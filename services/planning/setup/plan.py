@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from services.model.instance import Instance
 from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
+from services.planning.rejoin.prerequisites import INSTALL_CLONE
 from services.planning.setup import costs
 from services.planning.setup.boot import boot_risks, truncates_by_semi_sync
 from services.planning.setup.configuration import (
@@ -174,7 +175,7 @@ class _Planner:
             ]
             can_clone = server.is_mysql_since(8, 0, 17)
             if needs_clone and can_clone and "clone_valid_donor_list" not in server.variables:
-                statements.append("INSTALL PLUGIN clone SONAME 'mysql_clone.so'")
+                statements.append(INSTALL_CLONE)
             yield from server.sql("install the plugins", server.unlocked(statements), costs.PLUGINS)
 
     def _channel_settings(self, server: ServerSetup) -> dict[str, str]:

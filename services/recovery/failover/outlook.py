@@ -16,6 +16,7 @@ from services.analysis.no_recovery_reasons import (
     blocked_by,
     recoveries_disabled_reason,
 )
+from services.analysis.planned_work import SlowSwitch
 from services.analysis.supposed_death import finding_if_dead
 from services.cluster_record.updates import stray_members
 from services.config import Settings, hold_down_milliseconds, settings_for
@@ -33,6 +34,7 @@ from services.planning.plan import FailoverPlan
 from services.policies.analysis import analysis_policy
 from services.policies.recovery import promotion_policy
 from services.recovery.exclusions import exclusions
+from services.recovery.failover.shared_hosts import servers_on_host, without_node
 from services.recovery.preconditions import RECOVERED_CODES
 
 __all__ = [
@@ -74,6 +76,7 @@ class FailurePrediction:
     lasting: tuple[Obstacle, ...]
     survival: tuple[OutagePrediction, ...] = ()
     durability_policy: str = "unmanaged"
+    servers: Sequence[Instance] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,11 +85,14 @@ class RecoveryBlockers:
 
     recoveries: Sequence[Recovery] = ()
     """The recoveries that are running or that block further recoveries."""
+    slow_switches: Mapping[str, SlowSwitch] = field(default_factory=dict)  # by UID
     enabled: bool | None = True
     off: Collection[RecoveriesDisabled] = ()
     """The records of where recovery is disabled."""
     acting: str = ""
     """The name of the leader, or "" if there is no leader."""
+    vital_host: str = ""
+    """The name of a host without which no node could lead."""
     store_error: str = ""
     is_follower: bool = False
     faults: Sequence[NodeFault] = ()
@@ -99,6 +105,8 @@ class Outlook:
     supposed: FailurePrediction
     hindrances: tuple[Obstacle, ...]
     is_healing_paused: bool = False
+    beside_node: tuple[Instance, ...] = ()
+    """The servers whose host also runs a node that orchestray cannot do without."""
 
     @property
     def successor(self) -> InstanceKey:
@@ -122,7 +130,7 @@ class Outlook:
         def adjust(case: OutagePrediction) -> OutagePrediction:
             if case.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
                 return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
-            return while_paused(case) if self.is_healing_paused else case
+            return without_node(while_paused(case) if self.is_healing_paused else case, self.beside_node)
 
         return tuple(map(adjust, self.supposed.survival))
 
@@ -142,7 +150,16 @@ def simulate_master_failure(cluster: Cluster, topology: Topology, settings: Sett
     policy, members = promotion_policy(settings), topology.instances_of(cluster)
     side, strays = topology.multi_source_replicas_of(master.key), stray_members(cluster, topology)
     rehearsal = (
-        rehearse(cluster.id, master, replicas, policy, members, side_replicas=side, strays=strays)
+        rehearse(
+            cluster.id,
+            master,
+            replicas,
+            policy,
+            members,
+            side_replicas=side,
+            strays=strays,
+            predicts_locks=True,
+        )
         if replicas
         else None
     )
@@ -153,6 +170,7 @@ def simulate_master_failure(cluster: Cluster, topology: Topology, settings: Sett
         rehearsal=rehearsal,
         survival=predict_outages(master, members, policy, rehearsal.decided if rehearsal else None),
         durability_policy=settings.DurabilityPolicy,
+        servers=members,
         lasting=tuple(_topology_obstacles(cluster, master, replicas, finding, settings)),
     )
 
@@ -175,6 +193,7 @@ def build_outlook(supposed: FailurePrediction, settings: Settings, holding: Reco
         is_healing_paused=is_off
         or not holding.acting
         or bool(master and (master.is_downtimed or master.maintenance)),
+        beside_node=servers_on_host(supposed.servers, holding.vital_host),
         supposed=supposed,
         hindrances=tuple(sorted(obstacles, key=lambda obstacle: order.index(obstacle.effect))),
     )

@@ -282,6 +282,7 @@ def test_mariadbs_old_dump_threads_are_gone_before_the_replicas_return(mariadbd)
     with firewalled_cluster(mariadbd) as cluster:
         master = cluster.start_node().wait_settled()
         cluster.write(count=3, timeout=60)
+        time.sleep(3)  # a younger dump thread might have connected since the fault, so it is spared
         with cut_off(master, "drop"):
             cluster.until(lambda: not dump_threads(master), 5)
         assert_resumes(cluster, master)

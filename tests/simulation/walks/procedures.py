@@ -10,7 +10,7 @@ from tests.simulation.walks.commands import Commands
 from tests.simulation.walks.dba import within
 from tests.simulation.walks.site import Host
 from tests.simulation.walks.world import WalkEnvironment
-from tests.trials.walks.procedures import PROMOTE, SPLIT, ManualAction, lines_of
+from tests.trials.walks.procedures import NOTHING_IN_COMMON, PROMOTE, RESTORE, SPLIT, ManualAction, lines_of
 
 __all__ = ["run_procedure"]
 
@@ -46,7 +46,8 @@ async def run_procedure(
             chosen.read_only, chosen.is_avoided = False, True  # it has other clients
         else:
             error = await commands.run(line)
-            if "the disk is full" in error:  # the procedure gives those writes up anyway
+            # The procedure gives those writes up anyway.
+            if "the disk is full" in error or (name == RESTORE and NOTHING_IN_COMMON in error):
                 error = await commands.run(f"{line} --accept-loss")
             if line.startswith("rejoin") and (
                 rebuild := re.search(r"lacks: .*`orchestray -c (rebuild .+)`", error)

@@ -37,9 +37,11 @@ from tests.trials.clients import Clients
 from tests.trials.cluster import SETUP_SECONDS, namespace_of
 from tests.trials.console import Console, named_command
 from tests.trials.evidence import Command
+from tests.trials.saving import save_trial
 from tests.trials.scenario import MASTER
+from tests.trials.show_watch import ShowWatch
 from tests.trials.trial import within
-from tests.trials.verdict import Outcome, TrialVerdict
+from tests.trials.verdict import Outcome, TrialVerdict, with_violations
 
 _STEP_SECONDS = 0.5
 _QUIET_RATE = 10  # before the fault, and once the writes have been judged
@@ -55,6 +57,7 @@ class BriefTrial:
         self._site, self._node, self._scenario = site, node, site.brief
         self._console, self._clients = Console(node, site), Clients(site)
         self._faults = Faults(site, node, self._note)
+        self._show = ShowWatch(node, site, is_excused=lambda _: self._clients.is_idle)
         self._evidence = BriefEvidence(scenario=site.brief)
         self._crowd: Crowd | None = None
         self._proxy: HAProxyProcess | None = None
@@ -77,7 +80,8 @@ class BriefTrial:
                         own_node.result()
                 self._prepare(cleanup)
                 self._play()
-                verdict = judge_brief(self._evidence)
+                writes = (*self._evidence.crowd, *self._evidence.local_writes)
+                verdict = with_violations(judge_brief(self._evidence), self._show.violations(writes))
             except (Exception, pytest.skip.Exception) as error:  # the latter if HAProxy is not installed
                 self._note(traceback.format_exc())
                 verdict = TrialVerdict(Outcome.SETUP_ERROR, self._console.with_names(repr(error)))
@@ -106,6 +110,8 @@ class BriefTrial:
             cleanup.callback(clients.stop)
         wait_until(lambda: crowd.last_commit, SETUP_SECONDS, lambda: f"no commit: {crowd.errors}")
         crowd.rate = self._scenario.rate
+        self._show.start()
+        cleanup.callback(self._show.stop)
         time.sleep(1)
 
     def _is_protected(self) -> bool:
@@ -144,6 +150,7 @@ class BriefTrial:
             self._faults.end_lasting()
             self._await_healing()
         assert crowd.is_running, "the crowd has failed"
+        self._show.stop()
         crowd.stop()
         self._clients.stop()
         evidence.crowd, evidence.local_writes = crowd.writes, self._clients.writes
@@ -271,25 +278,13 @@ class BriefTrial:
         self._timeline.append(f"{time.strftime('%H:%M:%S')} {time.monotonic():.1f}  {text}")
 
     def _save(self, logs: Path, verdict: TrialVerdict) -> None:
-        servers = self._site.servers
-        lines = [
-            str(self._scenario),
-            " ".join(f"{name}={server.key}" for name, server in servers.items()),
-            *self._timeline,
-            f"{verdict.outcome.value}: {verdict.why}",
-            *(f"{violation.rule}: {violation.text}" for violation in verdict.violations),
-        ]
         files = {
-            "trial.log": "\n".join([*lines, ""]),
-            "scenario.json": json.dumps(asdict(self._scenario), indent=1),
             "evidence.json": json.dumps(asdict(self._evidence)),
+            "show.log": self._show.timeline(),
             **self._console.files(),
-            **{f"{name}.err": server.log_tail(1000) for name, server in servers.items()},
         }
         if self._scenario.restarts_node:
             files["node.log"] = self._console.with_names("".join(self._node.outputs()))
         if self._proxy:
             files["haproxy.log"] = self._proxy.log_text
-        logs.mkdir(parents=True, exist_ok=True)
-        for name, text in files.items():
-            (logs / name).write_text(text)
+        save_trial(logs, self._scenario, self._site, self._timeline, verdict, files)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.trials.trial import within
 from tests.trials.walks.operating import Operator
-from tests.trials.walks.procedures import PROMOTE, SPLIT, ManualAction, lines_of
+from tests.trials.walks.procedures import NOTHING_IN_COMMON, PROMOTE, RESTORE, SPLIT, ManualAction, lines_of
 from tests.trials.walks.replication import most_advanced, run_sql
 from tests.trials.walks.site import Site
 
@@ -31,10 +31,17 @@ def run_procedure(name: str, site: Site, operator: Operator, master: str, replic
             run_sql(site, chosen, "STOP REPLICA", "RESET REPLICA ALL")
         elif name == SPLIT and line.startswith("set-writeable"):
             site.split_off.add(chosen)  # it stays read-only, because these clients write wherever they can
-        elif not operator.run_command(line):
+        elif not _run(operator, line, is_restore=name == RESTORE):
             site.evidence.failed_procedures.append(f"`{line}` fails in the procedure to {name}")
     if name == PROMOTE and not site.walk.is_managed and site.durability != "async":
         operator.run_command(f"enable-semi-sync-master -i {site[chosen].key}")
+
+
+def _run(operator: Operator, line: str, *, is_restore: bool) -> bool:
+    succeeded, output = operator.run(f"orchestray -c {line}") if operator.is_node_up else (False, "")
+    if not succeeded and is_restore and NOTHING_IN_COMMON in output:
+        return operator.run_command(f"{line} --accept-loss")
+    return succeeded
 
 
 def _restore(site: Site, name: str) -> None:

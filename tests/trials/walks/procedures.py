@@ -9,7 +9,7 @@ from functools import cache
 from itertools import groupby
 from pathlib import Path
 
-__all__ = ["PROCEDURES", "ManualAction", "lines_of"]
+__all__ = ["NOTHING_IN_COMMON", "PROCEDURES", "ManualAction", "lines_of"]
 
 _PAGE = Path(__file__).parents[3] / "docs/operate/procedures.md"
 PROCEDURES = RESTORE, PROMOTE, RESEED, SPLIT = (
@@ -18,6 +18,8 @@ PROCEDURES = RESTORE, PROMOTE, RESEED, SPLIT = (
     "re-seed a server",
     "split a server off",
 )
+NOTHING_IN_COMMON = "no transaction in common"
+"""The refusal after which the procedure to restore a cluster repeats a rebuild with ``--accept-loss``."""
 
 
 class ManualAction(Enum):

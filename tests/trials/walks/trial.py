@@ -18,8 +18,9 @@ from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import copy_hook
 from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS
+from tests.trials.show_watch import ShowWatch
 from tests.trials.trial import within
-from tests.trials.verdict import Outcome, TrialVerdict
+from tests.trials.verdict import Outcome, TrialVerdict, with_violations
 from tests.trials.walks import rows
 from tests.trials.walks.events import Events
 from tests.trials.walks.evidence import Moment
@@ -90,9 +91,13 @@ class WalkTrial:
                     site.set_up(cleanup)
                     node_start.result()
                 self._prepare()
+                watch = ShowWatch(self._node, site, is_excused=self._is_held_back)
+                watch.start()
+                cleanup.callback(watch.stop)
                 self._play()
                 self._end()
                 verdict = judge_walk(_shifted(site.evidence, self._walk_log.began))
+                verdict = with_violations(verdict, watch.violations(site.clients.writes))
             except Exception as error:
                 site.note(traceback.format_exc())
                 verdict = TrialVerdict(Outcome.SETUP_ERROR, self._operator.console.with_names(repr(error)))
@@ -104,6 +109,11 @@ class WalkTrial:
         self._operator.console.discover()
         wait_until(lambda: self._is_healed(self._operator.observe()), SETUP_SECONDS, "no protected writes")
         time.sleep(NOTICE_SECONDS)
+
+    def _is_held_back(self, shown: dict) -> bool:
+        """Return whether the DBA has downtimed the master, or keeps the clients from it."""
+        clients, master = self._site.clients, self._site.name_of(shown["MasterKey"]["Hostname"])
+        return clients.is_idle or shown["State"] == "Downtime" or master in clients.avoided | clients.barred
 
     def _is_healed(self, moment: Moment) -> bool:
         return is_protected(moment, is_managed=self._site.walk.is_managed)

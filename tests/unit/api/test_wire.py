@@ -95,6 +95,8 @@ NOT_ON_THE_WIRE = {
     "is_unlisted_new",
     "lacks_clone_plugin",
     "waits_for_disk_space",
+    "applier_lock_wait",
+    "account",
     "is_desynced",
     "contact_at",
     "received_at",

@@ -112,6 +112,7 @@ SERVERS_OF_FIELD: dict[str, frozenset[str] | set[str]] = {
     "registered_replicas": EVERYWHERE,
     "dump_threads": EVERYWHERE,
     "lacks_clone_plugin": EVERYWHERE,
+    "account": EVERYWHERE,
     "missing_feature_privileges": EVERYWHERE,
     "lacking_privileges": WITH_PRIVILEGE_CHECK,
     "missing_grant": WITH_PRIVILEGE_CHECK,

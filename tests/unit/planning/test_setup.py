@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from services.model.instance import ThreadState
+from services.planning.credentials import CREDENTIALS_QUERY
 from services.planning.setup.boot import boot_notes, boot_risks
-from services.planning.setup.configuration import CREDENTIALS_QUERY
 from services.planning.setup.model import Action, ServerSetup, SetupGoal
 from services.planning.setup.plan import plan_setup, why_policy_would_block
 from tests.unit.planning.builders import LOSSLESS, key, master, replica
