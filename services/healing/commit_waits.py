@@ -49,6 +49,8 @@ from services.store.errors import StoreError
 
 __all__ = ["CommitWaits"]
 
+_FILL_SECONDS = 3
+"""The fence of a server that started more recently is not delayed by a check. If it fails, it is repeated."""
 _MAX_PAUSE_SECONDS = 2.0
 _MAX_HOST_CACHE_PAUSE_SECONDS = 30.0
 _FORGET_SECONDS = 15.0
@@ -209,7 +211,8 @@ class CommitWaits:
 
     async def make_room_for_fence(self, server: Instance, session: FencedSession, lease: LeaderLease) -> None:
         """Let a deposed master that waiting commits have filled admit the second session of its fence."""
-        if count_free_connections(await session.read_all(CONNECTION_USE)) >= 0:
+        has_just_started = server.is_last_check_valid and server.uptime_seconds < _FILL_SECONDS
+        if has_just_started or count_free_connections(await session.read_all(CONNECTION_USE)) >= 0:
             return
         with suppress(StoreError):  # the fence may not need it
             if await self._is_under_policy(server.key, None):

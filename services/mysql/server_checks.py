@@ -96,7 +96,7 @@ class ServerChecks:
         self._login, self._policy, self._pacer, self._hooks = login, policy, pacer, hooks
         self.is_held_off = False
         """Whether the last check gave up its connection to a full server, or could not send its poll."""
-        self._has_reserved_place = self._is_shutting_down = False
+        self._has_reserved_place = self._is_shutting_down = self._is_down = False
         self._lacks_grants = False
         self._last_polled: Instance | None = None  # result of the last poll on this connection
         self._speaks_http: bool | None = None
@@ -235,6 +235,7 @@ class ServerChecks:
     def failure(
         self, outcome: CheckOutcome, text: str, began: float, *, partial: bool = False, errno: int = 0
     ) -> Observation:
+        self._is_down = outcome is CheckOutcome.REFUSED
         is_contested = errno == TOO_MANY_CONNECTIONS and began - self._commits.looked_at < _CONTESTED_SECONDS
         if is_contested and is_waiting_for_ack(self._commits.found):
             outcome, text, errno = CheckOutcome.FAILED, _LOG_LOCKED, 0
@@ -272,7 +273,7 @@ class ServerChecks:
             and self.server.connection.is_older(self._lifetime)
         ):
             self.disconnect()
-        is_new = self.server is None
+        is_new, was_down, self._is_down = self.server is None, self._is_down, False
         if self.server is None:
             # While verifying a failure, allow a previously reachable server only one heartbeat to connect.
             timeout = (
@@ -294,7 +295,7 @@ class ServerChecks:
         late = ReplyTimeout(overdue - (sent.waited_seconds if sent else 0.0), start_side_check)
         before = self._last_polled
         try:
-            if is_new:
+            if is_new and not was_down:  # a server that has just started is not full, and may need a fence
                 self._has_reserved_place = await is_reserved(
                     self.server.connection, timeout=policy.read_timeout
                 )

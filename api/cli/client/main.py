@@ -33,6 +33,8 @@ __all__ = ["current_name", "refuse_unknown_flags", "run"]
 PROGRAM = "orchestray"
 _OLD_NAMES = {"enslave-master": "take-master", "enslave-siblings": "take-siblings"}
 
+_SQL = re.compile(r"\b(?:SET|CREATE|GRANT|REPLACE|INSTALL|ALTER|CHANGE) [A-Z]+\b[^;]*'")
+
 
 def run(argv: Sequence[str], commands: Mapping[str, Command] = COMMANDS) -> int:
     """Run a client command, with results on stdout and errors on stderr. Return the exit status, 0 or 1."""
@@ -192,9 +194,12 @@ def _print_warning(response: Any) -> None:
 
 
 def _fail(response: Any) -> int:
-    """Print an error response: the message on one line without single quotes, then the details as JSON."""
+    """Print an error response: the message on one line, then the details as JSON.
+
+    As in orchestrator's client, single quotes are removed, unless the message advises SQL that needs them.
+    """
     message = str(response.get("Message", ""))
-    _print_error(" ".join(message.replace("'", "").split()))
+    _print_error(" ".join((message if _SQL.search(message) else message.replace("'", "")).split()))
     choices = dict.fromkeys(re.findall(r"`(orchestray [^`]+)`", message))
     for choice in choices if len(choices) > 1 else ():
         _print_error(f"  {choice}")

@@ -15,18 +15,20 @@ from services.changes.steps.read_only_start import arrange_read_only_start, undo
 from services.changes.steps.relay_logs import executed_on, parse_set
 from services.model.abilities import Ability
 from services.model.gtid import GtidSet
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
 from services.mysql.catalog import SCHEMA_QUERIES, user_schemas
+from services.mysql.column_values import flag
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import LostError, MySQLError, StatementError, secret_statement
 from services.mysql.literals import quoted_host, quoted_text
-from services.mysql.privileges import SHOW_GRANTS, missing_privileges
+from services.mysql.privileges import SHOW_GRANTS, account_of, missing_feature_privileges, missing_privileges
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
-from services.planning.rejoin.prerequisites import INSTALL_CLONE
+from services.planning.rejoin.prerequisites import missing_on_servers
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions
 
@@ -43,6 +45,7 @@ _PLUGINS = (
     "SELECT PLUGIN_NAME AS name, PLUGIN_LIBRARY AS so_name FROM information_schema.PLUGINS "
     "WHERE PLUGIN_STATUS = 'ACTIVE'"
 )
+_VERSION_AND_LOCK = "SELECT @@version AS version, @@super_read_only AS is_locked"
 _LOADS_LIBRARIES_SINCE = (8, 0, 22)
 """From this version on, CLONE accepts a donor's plugin whose library the server could load."""
 _MUST_MATCH = (
@@ -78,19 +81,27 @@ async def check_can_copy(step: Step, env: Environment) -> str:
         await _check_empty(step, env)
     if options.by_hook:
         return ""
-    plugins, settings, versions, problems = {}, {}, [], []
+    plugins, settings, servers, is_refused = {}, {}, [], False
     for key, ability in ((step.instance, Ability.CLONE), (step.source, Ability.DONATE)):
         active, (settings[key],), grants, (row,) = await _query(
-            env, key, _PLUGINS, _MUST_MATCH, SHOW_GRANTS, "SELECT @@version AS version"
+            env, key, _PLUGINS, _MUST_MATCH, SHOW_GRANTS, _VERSION_AND_LOCK
         )
         plugins[key] = {plugin["name"]: plugin["so_name"] for plugin in active}
-        versions.append(Version.parse(row["version"]).numbers)
-        if "clone" not in plugins[key]:
-            problems.append(
-                f"{key} lacks the clone plugin: run {INSTALL_CLONE} there, with super_read_only off"
+        is_refused |= "clone" not in plugins[key] or bool(
+            missing_privileges(row["version"], grants, [ability])
+        )
+        servers.append(
+            Instance(
+                key=key,
+                version=row["version"],
+                super_read_only=flag(row["is_locked"]),
+                account=account_of(grants),
+                lacks_clone_plugin="clone" not in plugins[key],
+                missing_feature_privileges=missing_feature_privileges(row["version"], grants),
             )
-        if missing := missing_privileges(row["version"], grants, [ability]):
-            problems.append(f"on {key}, orchestray's account lacks {missing}")
+        )
+    problems = missing_on_servers(*servers, by_hook=False, is_refused=True) if is_refused else []
+    versions = [Version.parse(server.version).numbers for server in servers]
     loads_libraries = min(versions) >= _LOADS_LIBRARIES_SINCE
     needed = {name for name, library in plugins[step.source].items() if not (library and loads_libraries)}
     if lacking := needed - plugins[step.instance].keys() - {"clone"}:
@@ -103,7 +114,7 @@ async def check_can_copy(step: Step, env: Environment) -> str:
         if settings[step.instance][name] != value
     ]
     if problems:
-        raise StepFailedError(step, "; ".join(problems))
+        raise StepFailedError(step, " and ".join(problems))
     unloaded = {
         plugins[step.source][name] for name in plugins[step.source].keys() - plugins[step.instance].keys()
     }

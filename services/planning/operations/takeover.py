@@ -95,7 +95,9 @@ def plan_takeover(
         return replace(switch, name=name) if isinstance(switch, Plan) else switch
     replicas = [peer for peer in instances if peer.master_key == master.key and peer.key != master.key]
     members = [replica for replica in replicas if not _is_side_replica(replica, master)]
-    if reason := _why_no_candidate(master, members, policy, designated) or _why_cannot_demote(master, policy):
+    if reason := _why_no_candidate(master, members, policy, designated) or _why_cannot_demote(
+        master, instances, policy
+    ):
         return Refusal.because(reason)
     if not policy.forced and (reason := why_not_movable(master) or why_filters_would_return(master, members)):
         return Refusal.because(reason)
@@ -140,7 +142,7 @@ def _why_no_candidate(
     return ""
 
 
-def _why_cannot_demote(master: Instance, policy: TakeoverPolicy) -> str:
+def _why_cannot_demote(master: Instance, instances: Sequence[Instance], policy: TakeoverPolicy) -> str:
     if not master.is_last_check_valid:
         return f"{master.key} is unreachable: use recover to replace a dead master"
     if not policy.forced and (leftover := leftover_channel_advice(master)):
@@ -150,7 +152,7 @@ def _why_cannot_demote(master: Instance, policy: TakeoverPolicy) -> str:
     if master.is_mariadb and not master.is_replica and not policy.queries_account:
         return (
             f"{master.key} could not replicate from the new master, because MariaDB does not store the "
-            f"replication account in a table: {credentials_fix(master, ())}"
+            f"replication account in a table: {credentials_fix(master, instances)}"
         )
     return ""
 

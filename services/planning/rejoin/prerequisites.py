@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from services.model.abilities import Feature
 from services.model.instance import Instance
-from services.model.plurals import name_list
 
 __all__ = ["INSTALL_CLONE", "missing_on_servers", "unlogged_sql"]
 
@@ -45,7 +44,7 @@ def missing_on_servers(target: Instance, donor: Instance, *, by_hook: bool, is_r
             needs.append("lacks the clone plugin")
             statements.append(INSTALL_CLONE)
         if names := lacking[server.key]:
-            needs.append(f"has not granted {name_list(names)}")
+            needs.append(f"has not granted {', '.join(names)} to orchestray")
             statements.append(f"GRANT {', '.join(names)} ON *.* TO {server.account}")
         if needs:
             found.append(f"{server.key} {' and '.join(needs)}, so {unlogged_sql(server, statements)}")

@@ -102,7 +102,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     if unmet or request.trusts_polled_grants:
         unmet += missing_on_servers(target, donor, by_hook=by_hook, is_refused=bool(unmet))
     if unmet:
-        return Refusal.because(" and ".join(unmet))
+        return Refusal.because(f"{' and '.join(unmet)} the node notices changes within about 20 s")
     method = CopyOptions(by_hook=request.has_hook)
     before = [
         step(

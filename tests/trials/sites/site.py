@@ -44,7 +44,8 @@ case $1 in
     set-environment) echo "$2" >$SERVER/{_ENVIRONMENT} ;;
     stop) touch $SERVER/{_STOPPED}; $client -e SHUTDOWN
         timeout 30 sh -c "while [ -e $SERVER/mysqld.pid ]; do sleep 0.05; done" ;;
-    start) rm $SERVER/{_STOPPED}; timeout 30 sh -c "until $client -e 'DO 1' 2>/dev/null; do sleep 0.05; done" ;;
+    start) rm $SERVER/{_STOPPED}
+        timeout 30 sh -c "until $client -e 'DO 1' 2>/dev/null; do sleep 0.05; done" ;;
 esac
 """
 """It stands in for systemd, so that the shipped script stops and starts the server in its default way."""

@@ -34,7 +34,8 @@ from tests.trials.verdict import Outcome, TrialVerdict, with_violations
 _ALIAS = "shop"
 _MAX_REMEDIES = 4
 _NOTICE_SECONDS = 8  # the detection time and one poll
-_PATIENCE_SECONDS = 30  # for a remedy to show its effect. A grant is noticed within about 20 s
+_GRANT_SECONDS = 25  # the remedy says that the node notices it within about 20 s
+_PATIENCE_SECONDS = 30  # for a remedy to show its effect
 _WAIT_SECONDS = 120  # for what the node does by itself
 _ALL_TABLES = (*TABLES, "app.conflict", "app.prices")
 _ANNOUNCEMENT = r"{0} has (?:\d+ )?(?:errant )?transactions?|transactions are on {0} but not on the master"
@@ -145,7 +146,7 @@ class SiteTrial:
                 self._fail("remedies", f"this names no step: {shown.remedy or shown.text}")
         except RefusedError as error:
             self._fail("remedies", f"refused: {error}")
-        time.sleep(2)
+        time.sleep(_GRANT_SECONDS if "GRANT SHOW VIEW" in shown.remedy else 2)
         others = {name for name in working if str(self._site[name].key) != shown.server}
         if not within(_PATIENCE_SECONDS, lambda: others <= self._working_replicas()):
             self._fail("no harm", f"a working replica was broken by: {shown.remedy}")
