@@ -167,6 +167,10 @@ _ROWS = (
         "This node sees the master as dead, but no raft majority agrees.", _IF_DOWN,
     ),
     (
+        _Code.WRITABLE_REPLICA, _SERVER, "A replica accepts writes.",
+        Prose(Command("set-read-only"), ", and correct its option file."),
+    ),
+    (
         _Code.REPLICA_DOWN, _SERVER, "A replica or group member cannot be checked.",
         "Start it, or `retire` it.",
     ),
@@ -211,16 +215,16 @@ _ROWS = (
         "Rejoin it to the group by hand.",
     ),
     (
-        _Code.WRITABLE_REPLICA, _SERVER, "A replica accepts writes.",
-        Prose(Command("set-read-only"), ", and correct its option file."),
-    ),
-    (
         _Code.MEMORY_TABLES, _SERVER,
         "A restart has emptied MEMORY tables, which left errant transactions or stopped the SQL thread.",
         Prose(Command("reconcile-memory-tables"), ", and convert the tables to InnoDB."),
     ),
     (_Code.ERRANT_GTID, _SERVER, "A replica has transactions that its master lacks.", _REBUILD),
-    (_Code.REPLICA_DIFFERS, _SERVER, "A server has skipped a transaction, so its data may differ.", _REBUILD),
+    (
+        _Code.REPLICA_DIFFERS, _SERVER,
+        "A server has skipped a transaction, or lacks one that was never logged, so its data may differ.",
+        _REBUILD,
+    ),
     (
         _Code.UNVERIFIED_TABLES, _SERVER,
         "An old master crashed with non-transactional tables, whose rows may differ from the master's.",

@@ -21,7 +21,7 @@ from services.model.holdings import relay_log_caution
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY
 from services.model.plurals import pluralize
-from services.model.rejoin_state import errant_or_extra_gtids, rebuild_advice
+from services.model.rejoin_state import errant_or_extra_gtids, rebuild_advice, unsent_transactions
 from services.model.tags import RETIRED, SKIPPED_TRANSACTION, UNVERIFIED_TABLES
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import Topology
@@ -230,6 +230,13 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
         if not server.is_mariadb and server.replication_running:
             fix += Prose("; or, only if they changed no data, run ", Command("gtid-errant-inject-empty", key))
         yield Finding(_Code.ERRANT_GTID, key, f"{key} has {amount}", fix, format_gtids(gtids), amount)
+    if master is not None and server.replication_running and (unsent := unsent_transactions(server, master)):
+        reason = (
+            f"{key} lacks {format_gtids(unsent)}, which {master.key} has in no binary log, as after loading "
+            "a dump, so its data differs and its next reconnect will fail"
+        )
+        fix = Prose(rebuild_advice(server), "; or load the same dump there")
+        yield Finding(_Code.REPLICA_DIFFERS, key, reason, fix, label="lacks transactions")
     if server.has_skipped_transaction:
         untag = Command("untag", key, f"--tag {SKIPPED_TRANSACTION}")
         fix = Prose("once you have compared the data and removed any difference, run ", untag)

@@ -40,7 +40,6 @@ from services.model.rejoin_state import (
     reused_gtids,
     skipped_transactions,
     unfinished_rebuild_advice,
-    unsent_transactions,
     why_not_comparable,
 )
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
@@ -86,9 +85,7 @@ def lost_replica_warning(server: Instance, topology: Topology) -> Advice:
     if not server.is_last_check_valid or not server.is_replica:
         return NO_ADVICE
     if server.replication_running:
-        return _skipped_transactions_warning(server, topology) or _unsent_transactions_warning(
-            server, topology
-        )
+        return _skipped_transactions_warning(server, topology)
     is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
     if not is_lost and not is_refused_by_source(server) and not has_unreadable_relay_log(server):
         return _not_started_warning(server, topology)
@@ -144,21 +141,6 @@ def _skipped_transactions_warning(replica: Instance, topology: Topology) -> Advi
         dump if replica.is_mariadb else "",
         rebuild_advice(replica),
         rebuild_prerequisite(replica, master, topology),
-    )
-
-
-def _unsent_transactions_warning(replica: Instance, topology: Topology) -> Advice:
-    master = topology.instances.get(replica.master_key)
-    if master is None or master.is_replica or not (unsent := unsent_transactions(replica, master)):
-        return NO_ADVICE
-    if _may_be_replaced(master, topology):
-        return NO_ADVICE
-    return Advice(
-        f"{replica.key} lacks {format_gtids(unsent)}, which {master.key} has in no binary log, as after "
-        "loading a dump, so its data differs and its next reconnect will fail",
-        rebuild_advice(replica),
-        rebuild_prerequisite(replica, master, topology),
-        "; or load the same dump there",
     )
 
 

@@ -120,6 +120,8 @@ class Instance(Value, frozen=True, kw_only=True):
     gtid_mode: str = ""
     executed_gtid_set: str = ""
     gtid_purged: str = ""
+    foreign_purged: str = ""
+    """On a server without a source, the part of ``gtid_purged`` that it did not write. It seldom changes."""
     gtid_binlog_state: str = ""  # MariaDB
     gtid_slave_pos: str = ""  # MariaDB
     gtid_binlog_start: str = ""  # MariaDB: the state before its oldest binary log

@@ -128,17 +128,11 @@ def unsent_transactions(replica: Instance, master: Instance) -> GtidSet:
     Loading a dump adds such GTIDs, and running replicas notice only when they reconnect. The master's own
     GTIDs are left out, because a running replica may have received them since its poll.
     """
-    if replica.key == master.key or not master.gtid_purged or not replica.using_oracle_gtid:
+    if replica.key == master.key or not master.foreign_purged or not replica.using_oracle_gtid:
         return GtidSet.EMPTY
-    origins = [
-        master.server_uuid,
-        *(uuid for channel in master.external_channels for uuid in channel.origins),
-    ]
     try:
-        purged = GtidSet.parse(master.gtid_purged).without(origins)
-        return purged and (
-            purged - GtidSet.parse(replica.executed_gtid_set) - GtidSet.parse(replica.retrieved_gtid_set)
-        )
+        held = GtidSet.parse(replica.executed_gtid_set) | GtidSet.parse(replica.retrieved_gtid_set)
+        return GtidSet.parse(master.foreign_purged) - held
     except GtidSyntaxError:
         return GtidSet.EMPTY
 

@@ -157,12 +157,21 @@ def instance_from_poll(
     if Topic.BLOCKED_HOSTS in new:
         blocked = tuple(text(row["address"]) for row in answers[Topic.BLOCKED_HOSTS])
         instance = with_fields(instance, {"blocked_hosts": blocked})
+    if (foreign := _foreign_purged(instance)) != instance.foreign_purged:
+        instance = with_fields(instance, {"foreign_purged": foreign})
     if new & _EVENT_TOPICS:
         instance = with_fields(instance, _event_fields(instance, answers))
     # Compute the start time once per connection, so that rounding cannot make it fluctuate.
     if last is None and (now := answers[Topic.SETTINGS][0].get("server_time")):
         instance = with_fields(instance, {"started_at": int(now) - instance.uptime_seconds})
     return instance
+
+
+def _foreign_purged(instance: Instance) -> str:
+    if not instance.gtid_purged or instance.is_replica or instance.external_channels or instance.in_group:
+        return ""
+    sets = (text.strip() for text in instance.gtid_purged.split(","))
+    return ",".join(text for text in sets if not text.startswith(instance.server_uuid))
 
 
 def _apply_results(

@@ -125,9 +125,12 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         step(target, StepKind.FORGET_SOURCE, "remove its replication channel, so that no failover uses it")
     )
     shortage = first_shortage(in_sequence(before), list(servers))
-    if shortage and (why := _why_still_needed(target, shortage, rules)):
+    if shortage and (why := _why_still_needed(target, shortage, servers, rules)):
         return Refusal.because(why)
-    unprotected = f"commits on {master.key} pause for up to 5 s, and are unprotected until it has a replica"
+    pause = "5 s" if rules.is_managed else "its semi-sync timeout"
+    unprotected = (
+        f"commits on {master.key} pause for up to {pause}, and are unprotected until it has a replica"
+    )
     what = (
         f"replace all its data with a copy of {donor.key}, "
         f"using {'RebuildProcesses' if method.by_hook else 'CLONE'}"
@@ -161,16 +164,23 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     )
 
 
-def _why_still_needed(target: Instance, shortage: Shortage, rules: RejoinRules) -> str:
+def _why_still_needed(target: Instance, shortage: Shortage, servers: Servers, rules: RejoinRules) -> str:
     """Return why the master cannot spare a semi-sync replica. A policy may spare one that does not apply."""
+    if not rules.is_managed and _times_out(servers.server(shortage.master)):
+        return ""
     if not rules.is_managed or target.applier_state is not ThreadState.STOPPED:
         return str(shortage)
     if rules.may_continue or shortage.replicas:
         return ""
-    return (
-        f"the commits of {shortage.master} depend on {target.key}, and would wait for the whole rebuild: add "
-        "a replica first, or set OnLastReplicaLost to continue until the rebuild has ended"
-    )
+    needed = f"the commits of {shortage.master} depend on {target.key}, and would wait for the whole rebuild"
+    for peer in servers.replicas_of(shortage.master):
+        if peer.key != target.key and peer.is_last_check_valid and not peer.replication_running:
+            return f"{needed}: first repair {peer.key}, as its finding says"
+    return f"{needed}: add a replica first, or set OnLastReplicaLost to continue until the rebuild has ended"
+
+
+def _times_out(master: Instance) -> bool:
+    return 0 < master.semi_sync_master_timeout_ms <= _HARMLESS_TIMEOUT_MS
 
 
 def rejoin_with_own_channel(steps: Sequence[Step]) -> Step | None:
@@ -366,8 +376,7 @@ def _why_copy_blocked(donor: Instance, members: Sequence[Instance]) -> str:
     """Return why waiting commits would block the copy. Under a durability policy, the rebuild avoids this."""
     acknowledging = sum(is_acknowledging(member) for member in members if member.master_key == donor.key)
     is_short = has_lossless_settings(donor) and acknowledging < max(1, donor.semi_sync_master_wait_count)
-    times_out = 0 < donor.semi_sync_master_timeout_ms <= _HARMLESS_TIMEOUT_MS
-    is_waiting = is_waiting_for_ack(donor.commit_wait) and not times_out
+    is_waiting = is_waiting_for_ack(donor.commit_wait) and not _times_out(donor)
     will_wait = (is_short and not donor.read_only) or is_waiting
     if not will_wait or donor.durability != NO_RECORD:
         return ""

@@ -65,8 +65,8 @@ def due_restart(master: ServerSetup, goal: SetupGoal) -> str:
         return ""
     return (
         f"{server.key} runs without {updates_variable(server)}, so after a switch it cannot acknowledge "
-        "commits until it has restarted with that option: once its option file has it, run "
-        "`orchestray rolling-restart`"
+        "commits until it has restarted with that option: once its option file has it, restart it "
+        "with `orchestray rolling-restart`"
     )
 
 

@@ -97,6 +97,7 @@ NOT_ON_THE_WIRE = {
     "waits_for_disk_space",
     "applier_lock_wait",
     "account",
+    "foreign_purged",
     "is_desynced",
     "contact_at",
     "received_at",
