@@ -54,6 +54,7 @@ PARTS = {
         Part("durability", _files("integration/healing", *_DURABILITY)),
         Part("healing", _folders("integration/healing")),
         Part("brief-faults", _folders("integration/brief_faults")),
+        Part("sites", _folders("integration/sites")),
         Part("rewind", _folders("integration/rewind")),
         Part(
             "operations", _folders("integration/operations", "integration/repairs", "integration/topologies")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from services.cluster_record.lost_data import parse_gtids_for, replicas_with_lost_data
-from services.model.advice import Command, Prose
+from services.model.advice import Command, Prose, joined
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance, ThreadState
@@ -98,7 +98,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         except UnknownAccountError as error:
             unmet.append(str(error))
     except MoveRefusedError as error:
-        return Refusal.because(str(error))
+        return Refusal.because(error.args[0])
     if unmet or request.trusts_polled_grants:
         unmet += missing_on_servers(target, donor, by_hook=by_hook, is_refused=bool(unmet))
     if unmet:
@@ -315,10 +315,9 @@ def _choose_donor(request: RebuildRequest, target: Instance, master: Instance, s
     }
     eligible = [server for server in options if not reasons[server.key]]
     if not eligible:
-        listed = "; ".join(f"{key} {why}" for key, why in reasons.items())
-        raise MoveRefusedError(
-            f"no donor for {target.key}: {listed or f'{request.donor} is not another member of its cluster'}"
-        )
+        listed = joined(Prose(f"{key} ", why) for key, why in reasons.items())
+        stranger = f"{request.donor} is not another member of its cluster"
+        raise MoveRefusedError(Prose(f"no donor for {target.key}: ", listed or stranger))
     # Avoid loading the master, the link between data centers, and the best failover candidate.
     return min(
         eligible,

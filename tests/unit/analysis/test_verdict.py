@@ -54,7 +54,7 @@ def verdict(*servers, deposed=(), recoveries=(), off=(), **keys):
     )
     entries = {entry.analyzed_instance_key: entry for entry in analyze(topology, policy)}
     judged = verdict_of(family, topology, entries, policy, outlook=outlook, running=running_changes(holding))
-    findings = list(map(remedy_checker(family, topology, configured).checked, judged.troubles))
+    findings = list(map(remedy_checker(family, topology, configured, entries).checked, judged.troubles))
     for finding in findings:
         assert commands_in(pickle.loads(pickle.dumps(finding)).remedy) == commands_in(finding.remedy)
     return findings
