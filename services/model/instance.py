@@ -112,6 +112,8 @@ class Instance(Value, frozen=True, kw_only=True):
     flavor: str = "unknown"  # MySQL, Percona, MariaDB, MaxScale, unknown
     read_only: bool = False
     super_read_only: bool = False
+    always_starts_writable: bool = False
+    """Whether it has started writable, and ignores persisted settings, as with --no-defaults."""
     binlog_format: str = ""
     binlog_row_image: str = ""
     log_bin_enabled: bool = False

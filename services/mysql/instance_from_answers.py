@@ -22,7 +22,7 @@ from services.mysql.channels_from_rows import (
     apply_worker_states,
     format_filter_rules,
 )
-from services.mysql.column_values import named_values, text
+from services.mysql.column_values import flag, named_values, text
 from services.mysql.connection import Row
 from services.mysql.dialect import dialect_for
 from services.mysql.external_channels import are_external, external_channel
@@ -159,6 +159,9 @@ def instance_from_poll(
         instance = with_fields(instance, {"blocked_hosts": blocked})
     if (foreign := _foreign_purged(instance)) != instance.foreign_purged:
         instance = with_fields(instance, {"foreign_purged": foreign})
+    if Topic.WRITABLE_START in new:
+        is_certain = any(flag(row["is_certain"] or 0) for row in answers[Topic.WRITABLE_START])
+        instance = with_fields(instance, {"always_starts_writable": is_certain})
     if new & _EVENT_TOPICS:
         instance = with_fields(instance, _event_fields(instance, answers))
     # Compute the start time once per connection, so that rounding cannot make it fluctuate.

@@ -34,6 +34,7 @@ from services.mysql.instance_from_rows import (
 from services.mysql.poll_queries import (
     GALERA_QUERIES,
     READER_COUNTS,
+    WRITABLE_START_QUERY,
     PollQuery,
     Topic,
     batch_statement,
@@ -91,6 +92,7 @@ class PolledServer:
         self._backlog = GroupBacklog()
         self._batch: tuple[Sequence[PollQuery], list[Result]] = (), []  # the last round trip
         self._progress: dict[bool, tuple[tuple[PollQuery, ...], ProgressReader]] = {}  # by `everything`
+        self._was_writable = False
         self._readers: list[str] = []
         self._readers_changed = True
         """Whether the replica counts just changed. A new replica's dump thread may show up a poll later."""
@@ -205,7 +207,7 @@ class PolledServer:
         return (_packet_of(due), reader) if reader is not None and queries == due else None
 
     async def _update_special_topics(self, timeout: float) -> None:
-        """Add the queries that only group members and masters with an external source need."""
+        """Add the queries for group members, masters with an external source, and former writers."""
         needed: list[PollQuery] = []
         if self._last is None and is_galera(named_values(self._answers.get(Topic.STATUS, []))):
             needed += GALERA_QUERIES
@@ -213,6 +215,11 @@ class PolledServer:
             needed.append(PollQuery(Topic.GROUP_BACKLOG, self.dialect.group_backlog))
         if are_external(self._answers[Topic.CHANNELS], self._policy.external_sources):
             needed += external_channel_queries(self.dialect)
+        is_writable = not flag(self._answers[Topic.VARIABLES][0]["read_only"])
+        self._was_writable |= is_writable
+        may_be_rebuilt = not is_writable or self._answers[Topic.CHANNELS]
+        if self._was_writable and may_be_rebuilt and not self.dialect.mariadb and self.dialect.since >= (8,):
+            needed.append(WRITABLE_START_QUERY)
         if new := [query for query in needed if not self._queries_for(query.topic)]:
             self._queries += tuple(new)
             await self._update(new, timeout)

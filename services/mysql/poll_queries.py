@@ -21,6 +21,7 @@ __all__ = [
     "REFUSED_CONNECTIONS",
     "SEMI_SYNC_VARIABLES",
     "STRICT_MODE",
+    "WRITABLE_START_QUERY",
     "PollQuery",
     "Topic",
     "batch_statement",
@@ -109,6 +110,7 @@ class Topic(str, Enum):
     STARTUP_FILTERS = "startup filters"
     EXTERNAL_POSITIONS = "external positions"
     GROUP_BACKLOG = "group backlog"
+    WRITABLE_START = "writable start"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -192,6 +194,16 @@ def regular_queries(
 def batch_statement(queries: tuple[PollQuery, ...]) -> str:
     return "; ".join(query.statement for query in queries)
 
+
+WRITABLE_START_QUERY = PollQuery(
+    Topic.WRITABLE_START,
+    "SELECT (NOT @@persisted_globals_load OR NOT SUM(VARIABLE_PATH <> '')) "
+    "AND SUM(VARIABLE_NAME = 'read_only' AND VARIABLE_SOURCE = 'COMPILED') AS is_certain "
+    "FROM performance_schema.variables_info",
+    is_rare=True,
+    is_quiet=True,
+)
+"""A server that has been writable, although ``read_only`` was never set, has started so."""
 
 GALERA_QUERIES = (
     PollQuery(

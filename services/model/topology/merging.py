@@ -148,6 +148,8 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             and (_starts_clean_history(known, fresh) or _stayed_lossless(known, fresh)),
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
             "departures": known.departures,
+            "always_starts_writable": fresh.always_starts_writable
+            or (known.always_starts_writable and not has_restarted),
             "has_booted_as_source": fresh.semi_sync_master_enabled
             and (known.has_booted_as_source or has_restarted),
             **_detachment_fields(known, fresh, began),

@@ -92,6 +92,13 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
         if not request.has_hook and not _has_clone(target):
             unmet.append(_hook_advice(target))
         by_hook = request.has_hook or bool(unmet)
+        # The setup for a policy has changed how the server starts, perhaps since its last start.
+        if target.always_starts_writable and not (by_hook or rules.is_managed):
+            unmet.append(
+                f"{target.key} starts writable and reads no persisted settings, so clients could write to "
+                "the copy: add read_only = ON to its option file, or --read-only to its command line, and "
+                "restart it;"
+            )
         donor = _choose_donor(replace(request, has_hook=by_hook), target, master, servers)
         try:
             after = steps_after_copy(target, master, servers, rules, target.sql_delay_seconds)

@@ -11,7 +11,7 @@ from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
 
-AS_FOUND = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "advise", "InstancePollSeconds": 1}
+AS_FOUND = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "report", "InstancePollSeconds": 1}
 PERSISTED = (
     "SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables"
 )
@@ -79,6 +79,7 @@ def test_a_clone_starts_read_only_and_keeps_the_persisted_settings(mysqld, own):
         replica.execute(*(f"SET PERSIST {name} = '{value}'" for name, value in own.items()), "DO 0")
         cluster.supervise(replica)
         cluster.start_node(**AS_FOUND).write_everywhere()
+        cluster.await_record(*cluster.servers)
         run_command(cluster, "rebuild", "-i", replica.key, "--confirm", "--wait")
         assert {row["name"]: row["value"] for row in replica.query(PERSISTED)} == own
         assert {port for _, port, _ in cluster.writers.acknowledged} == {cluster.servers[0].port}
@@ -90,7 +91,7 @@ def test_a_copy_that_has_taken_writes_is_fenced_and_reported(mariadbd):
         replica = cluster.servers[1]
         boot_writable(replica)
         cluster.supervise(replica)
-        cluster.start_node(**AS_FOUND)
+        cluster.start_node(**AS_FOUND).await_record(*cluster.servers)
         (hook,) = cluster.settings()["RebuildProcesses"]
         cluster.reload(RebuildProcesses=[f"{hook} && sleep 2"])
         cluster.write_everywhere()
@@ -99,3 +100,17 @@ def test_a_copy_that_has_taken_writes_is_fenced_and_reported(mariadbd):
         assert "add read_only = ON to its option file" in failure.stdout + failure.stderr
         assert replica.variable("read_only") == "1"
         await_text(cluster, f"the rebuild of {replica.key} is not complete")
+
+
+def test_a_clone_is_refused_if_the_server_would_start_writable_regardless(mysqld):
+    with self_healing_cluster(mysqld, 1) as cluster:
+        replica = cluster.servers[1]
+        replica.options.pop(replica.flavour.read_only, None)
+        replica.options["persisted-globals-load"] = "OFF"
+        replica.restart()
+        cluster.start_node(**AS_FOUND)
+        await_text(cluster, "WritableReplica")
+        cluster.await_record(*cluster.servers)
+        refusal = cluster.client("rebuild", "-i", replica.key, "--confirm", "--wait")
+        assert "add read_only = ON to its option file" in refusal.stdout + refusal.stderr
+        assert cluster.source_of(replica) == cluster.servers[0].port

@@ -97,6 +97,7 @@ NOT_ON_THE_WIRE = {
     "waits_for_disk_space",
     "applier_lock_wait",
     "account",
+    "always_starts_writable",
     "foreign_purged",
     "is_desynced",
     "contact_at",
