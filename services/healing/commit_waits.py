@@ -191,10 +191,16 @@ class CommitWaits:
             return {}
 
     def _needs_clearing(self, server: Instance) -> bool:
-        if not may_block_hosts(server) or is_excluded_from_automation(server):
+        wait = self._waits.get(server.master_key)
+        # A replica's hang can end between two polls, so that only an attempt to reconnect it has noticed.
+        is_blocking = bool(server.blocked_hosts and wait and not wait.is_over and server.key in wait.reported)
+        if not (is_blocking or may_block_hosts(server)) or is_excluded_from_automation(server):
             return False
         # The last abandoned connections may have been counted only after the cache was cleared.
-        return self._cleared.get(server.key) not in ((server.returned_at, True), _return_of(server))
+        return is_blocking or self._cleared.get(server.key) not in (
+            (server.returned_at, True),
+            _return_of(server),
+        )
 
     async def _clear_host_cache(self, server: Instance, view: ClusterView, lease: LeaderLease) -> None:
         self._attempts.postpone((StepKind.CLEAR_HOST_CACHE, server.key), _MAX_HOST_CACHE_PAUSE_SECONDS)

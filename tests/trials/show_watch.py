@@ -55,14 +55,15 @@ def false_assurances(
 def false_alarms(samples: Sequence[Sample], writes: Sequence[Write]) -> Iterator[str]:
     """Yield a text for each sample that calls writes blocked although all have succeeded for two polls."""
     for sample in (sample for sample in samples if sample.state == "Writes blocked"):
-        began = sample.asked_at - 2 * _POLL_SECONDS
-        recent = [write for write in writes if began <= write.sent <= sample.asked_at]
+        # The commits must go on, or it may have reported a new outage.
+        began, ended = sample.asked_at - 2 * _POLL_SECONDS, sample.asked_at + 2 * _PAUSE_SECONDS
+        recent = [write for write in writes if began <= write.sent <= ended]
         times = sorted(write.acknowledged or 0 for write in recent if write.server == sample.master)
         if not times or any(
             write.acknowledged is None for write in recent if write.server in ("", sample.master)
         ):
             continue
-        steps = zip([began, *times], [*times, sample.asked_at], strict=True)
+        steps = zip([began, *times], [*times, ended], strict=True)
         if all(later - earlier < _PAUSE_SECONDS for earlier, later in steps):
             yield f"show says that writes are blocked two polls after they resumed: {sample.sentence}"
 

@@ -77,6 +77,7 @@ class WalkTrial:
     def __init__(self, site: Site, node: ChaosNode, walk_log: WalkLog) -> None:
         self._site, self._node, self._walk_log = site, node, walk_log
         self._operator = Operator(site, node)
+        self._watch = ShowWatch(node, site, is_excused=self._is_held_back)
         self._events = Events(site, self._operator)
 
     def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> TrialVerdict:
@@ -91,13 +92,12 @@ class WalkTrial:
                     site.set_up(cleanup)
                     node_start.result()
                 self._prepare()
-                watch = ShowWatch(self._node, site, is_excused=self._is_held_back)
-                watch.start()
-                cleanup.callback(watch.stop)
+                self._watch.start()
+                cleanup.callback(self._watch.stop)
                 self._play()
                 self._end()
                 verdict = judge_walk(_shifted(site.evidence, self._walk_log.began))
-                verdict = with_violations(verdict, watch.violations(site.clients.writes))
+                verdict = with_violations(verdict, self._watch.violations(site.clients.writes))
             except Exception as error:
                 site.note(traceback.format_exc())
                 verdict = TrialVerdict(Outcome.SETUP_ERROR, self._operator.console.with_names(repr(error)))
@@ -249,6 +249,7 @@ class WalkTrial:
         files = {
             "walk.log": "\n".join([str(site.walk), addresses, named("\n".join(walk_log)), ""]),
             "node.log": named(output),
+            "show.log": self._watch.timeline(),
             "scenario.json": json.dumps(asdict(site.walk), indent=1),
             "evidence.json": json.dumps(
                 asdict(_shifted(site.evidence, self._walk_log.began)), default=sorted

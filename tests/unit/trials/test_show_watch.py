@@ -34,7 +34,12 @@ def test_ok_is_false_once_an_outage_should_have_been_detected(shown, hanging, is
 
 @pytest.mark.parametrize(
     ("writes", "is_false"),
-    [(commits(0, 20), True), (commits(13, 20), False), ([*commits(0, 20), Write("", 99, 15, None)], False)],
+    [
+        (commits(0, 30), True),
+        (commits(0, 20), False),
+        (commits(13, 30), False),
+        ([*commits(0, 30), Write("", 99, 15, None)], False),
+    ],
 )
 def test_blocked_is_false_after_two_polls_of_successful_writes(writes, is_false):
     assert bool(list(false_alarms([sample(20, 2, "Writes blocked")], writes))) is is_false
