@@ -75,7 +75,10 @@ def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
     yield from () if facts.has_node_fault else _recovering_states(facts)
     if troubles and troubles[0].consequence is Consequence.NO_MASTER:
         yield _no_master_state(facts, troubles[0])
-    if all(one.consequence is Consequence.FAILOVER or one.code in _AFTER_FAILOVER for one in troubles):
+    is_unpolled = master is None or master.last_check_outcome is CheckOutcome.UNKNOWN
+    if not is_unpolled and all(
+        one.consequence is Consequence.FAILOVER or one.code in _AFTER_FAILOVER for one in troubles
+    ):
         yield from _recovered_states(facts, "warn" if troubles else "done")
     if troubles:
         worst = [one for one in troubles if one.severity is facts.verdict.severity]

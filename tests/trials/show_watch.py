@@ -19,6 +19,7 @@ _POLL_SECONDS = 5  # InstancePollSeconds
 _DETECTION_SECONDS = 3  # UnresponsiveMasterSeconds
 _STUCK_SECONDS = 10  # StuckCommitSeconds. A DurabilityPolicy notices waiting commits sooner
 _PAUSE_SECONDS = 1.5  # commits that are further apart have not resumed
+_LASTING_SAMPLES = 2  # a shorter alarm may be about a new wait that is too brief to count as a pause
 _REPLY_SECONDS = 5
 
 
@@ -54,7 +55,9 @@ def false_assurances(
 
 def false_alarms(samples: Sequence[Sample], writes: Sequence[Write]) -> Iterator[str]:
     """Yield a text for each sample that calls writes blocked although all have succeeded for two polls."""
-    for sample in (sample for sample in samples if sample.state == "Writes blocked"):
+    for earlier, sample in zip(samples, samples[_LASTING_SAMPLES:], strict=False):
+        if not earlier.state == sample.state == "Writes blocked":
+            continue
         # The commits must go on, or it may have reported a new outage.
         began, ended = sample.asked_at - 2 * _POLL_SECONDS, sample.asked_at + 2 * _PAUSE_SECONDS
         recent = [write for write in writes if began <= write.sent <= ended]
@@ -64,7 +67,7 @@ def false_alarms(samples: Sequence[Sample], writes: Sequence[Write]) -> Iterator
         ):
             continue
         steps = zip([began, *times], [*times, ended], strict=True)
-        if all(later - earlier < _PAUSE_SECONDS for earlier, later in steps):
+        if all(end - start < _PAUSE_SECONDS for start, end in steps):
             yield f"show says that writes are blocked two polls after they resumed: {sample.sentence}"
 
 

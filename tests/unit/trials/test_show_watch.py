@@ -42,7 +42,9 @@ def test_ok_is_false_once_an_outage_should_have_been_detected(shown, hanging, is
     ],
 )
 def test_blocked_is_false_after_two_polls_of_successful_writes(writes, is_false):
-    assert bool(list(false_alarms([sample(20, 2, "Writes blocked")], writes))) is is_false
+    assert (
+        bool(list(false_alarms([sample(at, 2, "Writes blocked") for at in (18, 19, 20)], writes))) is is_false
+    )
 
 
 def test_only_critical_lines_count_against_planned_work():
