@@ -142,6 +142,8 @@ def _unfinished_rebuild_finding(server: Instance, master: Instance, topology: To
     if server.is_last_check_valid and not (server.read_only or master.read_only):
         return _second_writer_finding(server, master, is_old_master=True)
     text = unfinished_rebuild_advice(server).also(rebuild_prerequisite(server, master, topology))
+    if not server.is_last_check_valid:
+        text = Advice(text.cause, "start it with read_only = ON, so that no client writes to it; ", text.fix)
     return finding_of(_Code.LOST_REPLICA, server.key, text, label="not rebuilt yet")
 
 

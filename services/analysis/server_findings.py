@@ -235,8 +235,7 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
             f"{key} lacks {format_gtids(unsent)}, which {master.key} has in no binary log, as after loading "
             "a dump, so its data differs and its next reconnect will fail"
         )
-        fix = Prose(rebuild_advice(server), "; or load the same dump there")
-        yield Finding(_Code.REPLICA_DIFFERS, key, reason, fix, label="lacks transactions")
+        yield Finding(_Code.REPLICA_DIFFERS, key, reason, rebuild_advice(server), label="lacks transactions")
     if server.has_skipped_transaction:
         untag = Command("untag", key, f"--tag {SKIPPED_TRANSACTION}")
         fix = Prose("once you have compared the data and removed any difference, run ", untag)

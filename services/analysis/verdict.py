@@ -57,6 +57,7 @@ _EXPLAINS = {
     _Code.REPLICA_STOPPED: (_Code.LOST_REPLICA, _Code.DEPOSED_MASTER),
     _Code.REPLICA_LAGGING: (_Code.APPLIER_BLOCKED, _Code.REPLICA_FAILED, _Code.REPLICA_STOPPED),
     _Code.WRITABLE_REPLICA: (_Code.EXTERNAL_SOURCE, _Code.SECOND_WRITER),
+    _Code.DETACHED_MEMBER: (_Code.LOST_REPLICA,),
     _Code.NO_SUCCESSOR: (_Code.UNPROTECTED_MASTER,),
 }
 """For a code, the findings on the same server that make it redundant."""

@@ -153,7 +153,7 @@ class AccountChecks:
             return ""
         name = current.account or f"{quoted_text(account.user)}@'%'"
         statements = [
-            f"CREATE USER IF NOT EXISTS {name} ACCOUNT LOCK",
+            f"CREATE USER IF NOT EXISTS {name} IDENTIFIED BY 'PASSWORD'",
             f"ALTER USER {name} IDENTIFIED BY 'PASSWORD' ACCOUNT UNLOCK",
             f"GRANT REPLICATION SLAVE ON *.* TO {name}",
         ]

@@ -109,8 +109,8 @@ class RebuildRun(Supervisor):
         command = rebuild_command(Instance(key=key, needs_accept_loss=self._planner.deletion.accepts_loss))
         return ChangeResult(
             errors=(
-                f"{why}; {key} may have incomplete data and stays downtimed: fix the cause, then run "
-                f"{command}",
+                f"{why}; {key} may have incomplete data and stays downtimed. If it is down, start it with "
+                f"read_only = ON. Fix the cause, then run {command}",
             )
         )
 
@@ -346,5 +346,9 @@ class RebuildRun(Supervisor):
         await self._env.sessions.close()
         with suppress(MySQLError):
             session = await self._env.sessions.on(self._planner.target)
-            if not await session.is_read_only() and not await self._env.cluster.is_master(session.key):
+            if await self._env.cluster.is_master(session.key):
+                return
+            if await session.is_read_only():
+                await session.set_read_only(step=REBUILD)  # CLONE has disabled super_read_only
+            else:
                 await fence(session, step=REBUILD)

@@ -83,9 +83,10 @@ def without_unlogged_history(extra: TransactionSet, held: TransactionSet, master
 
 
 def gap_message(missing: TransactionSet, source: Instance) -> str:
+    filters = ", or its filters skipped them" if source.log_replica_updates_enabled else ""
     return (
         f"lacks {format_gtids(missing)}, which {source.key} cannot send, because it applied them without "
-        f"{updates_variable(source)}"
+        f"{updates_variable(source)}{filters}"
     )
 
 

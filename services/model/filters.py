@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from services.model.advice import Prose
 from services.model.instance import Instance
+from services.model.rejoin_state import rebuild_advice
 
 __all__ = ["filter_removal_advice", "ignores_only_system_schemas"]
 
@@ -50,8 +52,14 @@ def filter_removal_advice(replica: Instance) -> str:
         return f"CHANGE REPLICATION FILTER {name.upper()} = ()"
 
     threads = " SQL_THREAD" if _OF_THE_CHANNEL.keys().isdisjoint(rules) else ""
-    statements = "; ".join((f"STOP {word}{threads}", *map(removal, rules), f"START {word}{threads}"))
-    return (
-        f"to remove the filters, delete them from the option file, and run on {replica.key}: {statements}; "
-        "then rebuild it, unless they have skipped nothing that matters"
+    named = (
+        [f"SET default_master_connection = '{replica.channel_name}'"]
+        if is_mariadb and replica.channel_name
+        else []
+    )
+    statements = "; ".join((*named, f"STOP {word}{threads}", *map(removal, rules), f"START {word}{threads}"))
+    return Prose(
+        f"to remove the filters, delete them from the option file, and run on {replica.key}: {statements}; ",
+        "then, because it lacks what they skipped, ",
+        rebuild_advice(replica),
     )

@@ -29,6 +29,7 @@ __all__ = [
     "channel_from_row",
     "default_channel",
     "format_filter_rules",
+    "may_hide_lock_wait",
 ]
 
 _FILTERS = (
@@ -88,6 +89,11 @@ def _waits_for_disk_space(row: Row) -> bool:
 
 def _lock_wait(states: Iterable[Any]) -> str:
     return next((state for state in states if state in LOCK_WAIT_STATES), "")
+
+
+def may_hide_lock_wait(lag: object, delay: object) -> bool:
+    """Return whether a MariaDB replica lags enough to read its process list, for its parallel workers."""
+    return not int(str(delay or 0)) and int(str(lag or 0)) > 1
 
 
 def apply_worker_states(instance: Instance, threads: Sequence[Row]) -> Instance:

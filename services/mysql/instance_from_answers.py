@@ -21,6 +21,7 @@ from services.mysql.channels_from_rows import (
     apply_stored_login,
     apply_worker_states,
     format_filter_rules,
+    may_hide_lock_wait,
 )
 from services.mysql.column_values import flag, named_values, text
 from services.mysql.connection import Row
@@ -228,7 +229,9 @@ def _apply_channels(instance: Instance, answers: Answers, policy: DiscoveryPolic
     instance = apply_stored_login(
         apply_ciphersuites(apply_replica_status(instance, channels), stored), stored
     )
-    if not instance.is_mariadb:  # its process list is not read at every poll
+    if not instance.is_mariadb or may_hide_lock_wait(
+        instance.seconds_behind_master, instance.sql_delay_seconds
+    ):
         instance = apply_worker_states(instance, answers.get(Topic.DUMPS, []))
     return apply_gtid_assignment(
         instance, {text(row["Channel_Name"]) for row in answers.get(Topic.APPLIERS, [])}

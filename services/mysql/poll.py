@@ -15,7 +15,7 @@ from services.model.keys import InstanceKey
 from services.model.master_settings import is_any_closed
 from services.model.progress import differs_only_in_progress
 from services.model.receiver_restarts import lacks_stored_login
-from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status
+from services.mysql.channels_from_rows import apply_gtid_assignment, apply_replica_status, may_hide_lock_wait
 from services.mysql.column_values import flag, named_values
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import dialect_for
@@ -145,7 +145,7 @@ class PolledServer:
         if counts != self._readers:  # or a return to the earlier counts would pass for an unchanged reply
             self._progress = {}
         self._readers = counts
-        if self._readers_changed and not with_readers:
+        if (self._readers_changed or self._may_hide_lock_wait) and not with_readers:
             await self._update([query for query in self._queries if query.follows_readers], timeout)
         if channels := self._answers.get(Topic.CHANNELS):
             self._answers[Topic.CHANNELS] = await self._worker_errors.resolve(
@@ -234,6 +234,13 @@ class PolledServer:
         """Return whether a setting keeps applications out. A DBA who changes it expects a prompt result."""
         known = self._last[1] if self._last is not None else None
         return known is not None and (is_any_closed(known.master_settings) or bool(known.blocked_hosts))
+
+    @property
+    def _may_hide_lock_wait(self) -> bool:
+        return self.dialect.mariadb and any(
+            may_hide_lock_wait(row.get("Seconds_Behind_Master"), row.get("SQL_Delay"))
+            for row in self._answers[Topic.CHANNELS]
+        )
 
     @property
     def _lacks_login(self) -> bool:

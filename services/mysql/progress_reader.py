@@ -8,7 +8,7 @@ from operator import itemgetter
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance
 from services.model.progress import Progress
-from services.mysql.channels_from_rows import DISK_FULL_STATES, LOCK_WAIT_STATES
+from services.mysql.channels_from_rows import DISK_FULL_STATES, LOCK_WAIT_STATES, may_hide_lock_wait
 from services.mysql.dialect import modern_column_name
 from services.mysql.poll_queries import PollQuery, Topic
 from services.mysql.reply_pattern import ReplyPattern
@@ -46,7 +46,7 @@ def has_plain_progress(instance: Instance) -> bool:
 class ProgressReader:
     """Built from a poll: its ``queries``, their ``results`` and the instance that they describe."""
 
-    __slots__ = ("_kept", "_pick", "pattern")
+    __slots__ = ("_kept", "_pick", "_watches_lag", "pattern")
 
     def __init__(self, queries: Sequence[PollQuery], results: Sequence[Result], instance: Instance) -> None:
         topics = [query.topic for query in queries for _ in range(query.result_sets)]
@@ -60,6 +60,7 @@ class ProgressReader:
             return ()
 
         self.pattern = ReplyPattern(results, gaps)
+        self._watches_lag = instance.is_mariadb and not instance.sql_delay_seconds
         names = [
             results[result].rows[row].get("Variable_name") or modern_column_name(column)
             for result, row, column in self.pattern.cells
@@ -90,6 +91,8 @@ class ProgressReader:
             return None
         try:
             lag = None if behind is None else max(0, int(behind))
+            if lag and self._watches_lag and may_hide_lock_wait(lag, 0):
+                return None
             progress = Progress(
                 NO_COORDINATES if file is None else BinlogCoordinates(file.decode(), int(position)),
                 executed.replace(b"\n", b"").decode() if executed else "",

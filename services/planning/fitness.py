@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from services.model.advice import NO_ADVICE, Advice
+from services.model.filters import ignores_only_system_schemas
 from services.model.instance import Instance
 from services.model.master_settings import MASTER_SETTINGS, Effect, Setting, SettingValues, is_any_closed
 from services.model.plurals import name_list
@@ -65,8 +66,7 @@ def is_closed(server: Instance) -> bool:
 
 def is_last_resort(replica: Instance) -> bool:
     """Return whether the replica is promoted only if no other one has all acknowledged writes."""
-    may_differ = replica.may_have_other_rows or replica.has_replication_filters
-    return may_differ or replica.is_retired or replica.is_unrouted or is_closed(replica)
+    return replica.may_have_other_rows or replica.is_retired or replica.is_unrouted or is_closed(replica)
 
 
 def why_unrouted(server: Instance) -> str:
@@ -120,7 +120,7 @@ def drawbacks(server: Instance, master: Instance) -> Iterator[str]:
     """Describe how the server is weaker than the master, or different. Each text begins with a verb."""
     if server.unverified_tables:
         yield f"may have other rows in non-transactional tables since its crash ({server.unverified_tables})"
-    if server.replication_filters:
+    if ignores_only_system_schemas(server):
         yield f"has replication filters ({server.replication_filters}), so its accounts and data may differ"
     if blocked := blocked_hosts_advice(server):
         yield f"{blocked.cause}: {blocked.fix}"

@@ -189,6 +189,7 @@ def _sort_key(
     return (
         bool(option.bans),
         not (is_designated and policy.forced),
+        not is_designated and instance.has_replication_filters,
         not is_designated and _is_too_new(failed, candidate, others, policy),
         not is_designated and bool(option.stranded),
         option.abandoned.count,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from services.analysis.outlook_findings import group_survivors
@@ -57,6 +57,8 @@ _NO_RECOVERY_TEXTS = {
     "no-acting-node": "orchestray has no leader",
 }
 """A short text for each kind of `NoRecoveryReason`. The rehearsal shows the full reason and the fix."""
+_BACKLOG_SECONDS = 5
+"""A longer lag may come from a slow statement, or a row lock that no poll shows. A failover waits for it."""
 _EXPEL_SECONDS = 5.0
 """The time after which Group Replication expels an unresponsive member."""
 
@@ -100,10 +102,7 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
         text = "writes may be lost"
     else:
         text = "last writes lost"
-    if successor is not None and successor.has_replication_filters:
-        text += ", and its accounts and data may differ, because it has replication filters"
-    if master is not None and any(server.key == master.key for server in outlook.beside_node):
-        text += ", but not if its host is lost, because orchestray runs on the same host"
+    text += "".join(_conditions(outlook, successor)) if successor is not None else ""
     key = rehearsal.decided.successor
     return FailoverPrediction(
         outcome="safe" if is_safe else "loss",
@@ -112,6 +111,15 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
         seconds=estimate_failover_ms(rehearsal.steps, topology.instances) / 1000,
         loss=text,
     )
+
+
+def _conditions(outlook: Outlook, successor: Instance) -> Iterator[str]:
+    if (lag := successor.effective_lag or 0) > _BACKLOG_SECONDS:
+        yield f", but only once it has caught up ({lag} s behind)"
+    if successor.has_replication_filters:
+        yield ", and its accounts and data may differ, because it has replication filters"
+    if any(server.key == outlook.supposed.cluster.master_key for server in outlook.beside_node):
+        yield ", but not if the master's host is lost, because orchestray runs on the same host"
 
 
 def _group_succession(

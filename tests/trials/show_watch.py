@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from api.cli.verdict_printer import status_of
 from tests.chaos.checker import Violation
 from tests.support.nodes.node import Node, key_of
 from tests.trials.cluster import Cluster
@@ -26,7 +25,7 @@ _REPLY_SECONDS = 5
 @dataclass(frozen=True, slots=True)
 class Sample:
     asked_at: float
-    status: int
+    is_ok: bool
     state: str
     master: str
     sentence: str
@@ -39,7 +38,7 @@ def false_assurances(
 ) -> Iterator[str]:
     """Yield a text for each sample that exits with 0 long after the last commit."""
     commits = sorted(write.acknowledged for write in writes if write.acknowledged is not None)
-    for sample in (sample for sample in samples if sample.status == 0):
+    for sample in (sample for sample in samples if sample.is_ok):
         earlier = commits[: bisect_right(commits, sample.asked_at)]
         since = max([sample.trying_since, *earlier[-1:]])
         if sample.asked_at - since <= _DETECTION_SECONDS + _POLL_SECONDS:
@@ -78,6 +77,11 @@ def critical_lines(log: str) -> list[Violation]:
     ]
 
 
+def _exits_with_0(standing: dict, cluster: dict) -> bool:
+    is_node_sound = standing["IsHealthy"] and not (standing.get("Faults") or cluster.get("HasNodeFault"))
+    return is_node_sound and cluster["Severity"] == "info" and cluster["State"] != "Unknown"
+
+
 class ShowWatch:
     """Reads the replies that ``show`` reads, because starting the command takes too much CPU time."""
 
@@ -102,7 +106,8 @@ class ShowWatch:
 
     def timeline(self) -> str:
         lines = (
-            f"{one.asked_at:.1f} exit {one.status} {one.state}: {one.sentence}\n" for one in self.samples
+            f"{one.asked_at:.1f} {'OK' if one.is_ok else 'not OK'} {one.state}: {one.sentence}\n"
+            for one in self.samples
         )
         return self._with_names("".join(lines))
 
@@ -117,8 +122,7 @@ class ShowWatch:
             asked_at = time.monotonic()
             with suppress(AssertionError, OSError):  # `show` then exits with 3
                 standing = self._node.api("v2/overview", _REPLY_SECONDS)["Standing"]
-                reply = {"Standing": standing, **self._node.api(f"v2/clusters/{key}/tree", _REPLY_SECONDS)}
-                shown = reply["Cluster"]
+                shown = self._node.api(f"v2/clusters/{key}/tree", _REPLY_SECONDS)["Cluster"]
                 trying_since = time.monotonic() if self._is_excused(shown) else trying_since
                 key, master = (
                     key_of(shown["MasterKey"]),
@@ -128,7 +132,7 @@ class ShowWatch:
                     self.samples.append(
                         Sample(
                             asked_at,
-                            status_of(reply),
+                            _exits_with_0(standing, shown),
                             shown["State"],
                             master,
                             shown["Sentence"],

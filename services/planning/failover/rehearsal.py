@@ -78,7 +78,7 @@ def rehearse(
         for replica in replicas
         if replica.is_applier_blocked and predicts_locks
     }
-    policy = replace(policy, unfit={**blocked, **policy.unfit}, undrainable=policy.undrainable | set(blocked))
+    policy = replace(policy, unfit={**blocked, **policy.unfit})
     frozen = FrozenCluster(
         cluster_id=cluster_id,
         failed=master,

@@ -32,6 +32,8 @@ def boot_writable(server):
 @pytest.mark.parametrize("lock", ["FLUSH TABLES WITH READ LOCK", "LOCK TABLES app.written READ"])
 def test_a_blocked_candidate_is_not_promised_until_the_lock_is_released(server_binary, lock):
     with self_healing_cluster(server_binary, 1) as cluster:
+        if cluster.is_mariadb and lock.startswith("LOCK"):  # MySQL has parallel workers by default
+            cluster.servers[1].execute("STOP SLAVE", "SET GLOBAL slave_parallel_threads = 4", "START SLAVE")
         cluster.start_node(**AS_FOUND).write()
         await_text(cluster, "would take over")
         with cluster.servers[1].root(120) as client:

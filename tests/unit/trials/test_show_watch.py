@@ -8,7 +8,7 @@ from tests.trials.sites.dba import first_choice
 
 
 def sample(at, status=0, state="Healthy", trying_since=0.0):
-    return Sample(at, status, state, "m", "", trying_since)
+    return Sample(at, not status, state, "m", "", trying_since)
 
 
 def commits(first, last):

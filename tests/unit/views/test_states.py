@@ -188,6 +188,8 @@ async def test_the_state_follows_a_master_failure_through_to_its_acknowledgement
     line = await overview_line(node, *healthy)
     assert (line.state.health.word, line.state.recovery_uid) == ("Recovered", "2:b")
     assert line.state.sentence.endswith("orders-2 took over. Not acknowledged yet.")
+    unpolled = replace(healthy[0], last_check_outcome=CheckOutcome.UNKNOWN)  # as after a restart of the node
+    assert (await overview_line(node, unpolled, *healthy[1:])).state.health.word == "Unknown"
     await store.acknowledge(RecoveryFilter(), owner="me", comment="read", at=now)
     assert (await overview_line(node, *healthy)).state.health.word == "No failover"
     node.global_recoveries_enabled = True
