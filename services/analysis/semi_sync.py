@@ -28,6 +28,7 @@ from services.planning.semi_sync.cut_off_master import count_possible_acknowledg
 
 __all__ = [
     "POLICY_PENDING",
+    "REPAIR_A_REPLICA",
     "blocked_applier_warning",
     "blocked_commits_warning",
     "regain_acknowledger_fix",
@@ -39,6 +40,8 @@ __all__ = [
 
 _DEFAULT_TIMEOUT_MS = 10_000
 
+REPAIR_A_REPLICA = "start, fix or rebuild a replica"
+"""The verdict replaces it with a replica's own remedy, if there is one."""
 POLICY_PENDING = Advice(
     "",
     "the policy is applied once a replica has caught up, unless it is paused by a downtime, by "
@@ -199,11 +202,11 @@ def regain_acknowledger_fix(master: Instance, replicas: Sequence[Instance], poli
             paused = ", unless DurabilityPolicy is paused" if policy.is_managed else ""
             return f"none: semi-sync resumes once {replica.key} has caught up{paused}"
     if policy.is_managed:
-        return _eligibility_fix(working) or "start, fix or rebuild a replica"
+        return _eligibility_fix(working) or REPAIR_A_REPLICA
     for replica in working:
         if replica.semi_sync_available and not (replica.sql_delay_seconds or replica.has_replication_filters):
             return Prose("run ", Command("enable-semi-sync-replica", replica.key))
-    return "start, fix or rebuild a replica"
+    return REPAIR_A_REPLICA
 
 
 def _eligibility_fix(replicas: Sequence[Instance]) -> str:

@@ -24,6 +24,7 @@ from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis
 from services.analysis.restart_findings import restart_findings
 from services.analysis.routing_findings import routing_findings
+from services.analysis.semi_sync import REPAIR_A_REPLICA
 from services.analysis.server_findings import (
     blocked_hosts_finding,
     data_findings,
@@ -35,7 +36,7 @@ from services.analysis.server_findings import (
 )
 from services.analysis.tested_readiness import login_findings
 from services.analysis.waiting_commits import with_reconnect_remedy
-from services.model.advice import NO_ADVICE, Advice, joined, merged
+from services.model.advice import NO_ADVICE, Advice, Prose, joined, merged
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.poll_timeouts import as_last_seen, is_stalled
@@ -52,6 +53,10 @@ _ONLY_TRIGGERS = (
     _Code.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS,
 )  # fmt: skip
 """These codes of orchestrator's table only ask for another poll. They have no cause or fix of their own."""
+_BROKEN_REPLICAS = (
+    _Code.WRITABLE_REPLICA, _Code.REPLICA_DOWN, _Code.REPLICA_FAILED, _Code.REPLICA_STOPPED,
+    _Code.LOST_REPLICA, _Code.DEPOSED_MASTER, _Code.DETACHED_MEMBER,
+)  # fmt: skip
 _EXPLAINS = {
     _Code.REPLICA_FAILED: (_Code.LOST_REPLICA,),
     _Code.REPLICA_STOPPED: (_Code.LOST_REPLICA, _Code.DEPOSED_MASTER),
@@ -127,7 +132,19 @@ def judge(
         kept = list(with_memory_tables(kept, master, topology))
     if policy.rejoins(family.cluster.name, family.cluster.alias):
         kept = [with_policy_state(finding, family, topology, may_act=work.is_automatic) for finding in kept]
-    return Verdict(tuple(work.unexplained(kept, master, servers)))
+    return Verdict(_with_replica_remedy(tuple(work.unexplained(kept, master, servers))))
+
+
+def _with_replica_remedy(findings: tuple[Finding, ...]) -> tuple[Finding, ...]:
+    """Let a master's finding say how to repair its replica, because a DBA acts on the first finding."""
+    broken = next((finding for finding in findings if finding.code in _BROKEN_REPLICAS), None)
+    if broken is None:
+        return findings
+    remedy = broken.remedy if broken.is_pending else Prose(f"repair {broken.server}: ", broken.remedy)
+    return tuple(
+        replace(finding, remedy=remedy) if finding.remedy == REPAIR_A_REPLICA else finding
+        for finding in findings
+    )
 
 
 def _while_testing(finding: Finding, master: Instance) -> Finding:

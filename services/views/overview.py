@@ -102,7 +102,7 @@ class Overview:
         return next(same, None)
 
 
-_CheckedRemedies = tuple[FailurePrediction | None, dict[Finding, Finding]]
+_CheckedRemedies = tuple[tuple[object, ...], dict[Finding, Finding]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,12 +272,18 @@ class OverviewCache:
         self, verdict: Verdict, supposed: FailurePrediction, checker: RemedyChecker
     ) -> Verdict:
         """Check a remedy again only if it is new, or the cluster has changed enough for a new outlook."""
-        earlier, known = self._remedies.get(supposed.cluster.name, (None, {}))
+        # An outlook does not depend on the servers outside the master's tree.
+        outside = (
+            server for tree in checker.family.detached for server in checker.topology.instances_of(tree)
+        )
+        inputs = (supposed, *outside)
+        earlier, known = self._remedies.get(supposed.cluster.name, ((), {}))
+        known = known if _same_inputs(inputs, earlier) else {}
         checked = {
-            finding: known[finding] if earlier is supposed and finding in known else checker.checked(finding)
+            finding: known[finding] if finding in known else checker.checked(finding)
             for finding in verdict.findings
         }
-        self._remedies[supposed.cluster.name] = supposed, checked
+        self._remedies[supposed.cluster.name] = inputs, checked
         return Verdict(tuple(checked.values()))
 
 

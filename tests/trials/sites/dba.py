@@ -30,6 +30,9 @@ class Shown:
 
     @property
     def server(self) -> str:
+        """Return the server that the remedy is about."""
+        if match := re.match(rf"repair ({_ADDRESS}): ", self.remedy):
+            return match[1]
         return self._field(rf"^(?:WARNING|CRITICAL) +({_ADDRESS})  \w+$")
 
     @property

@@ -14,6 +14,7 @@ from services.model.filters import ignores_only_system_schemas
 from services.model.instance import CheckOutcome
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import TreePolicy, derive
+from services.monitoring.cluster_aliases import alias_conflicts
 from services.node.verdicts import remedy_checker
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
@@ -192,3 +193,18 @@ def test_what_the_node_would_do_is_not_promised_for_the_loss_of_its_host(
     case = OutagePrediction(outcome, relies_on_policy=relies_on_policy, lost=str(M))
     assert (without_node(case, [master(M)]).outcome is Outcome.NEEDS_HUMAN) is needs_human
     assert without_node(case, [replica(R1, M)]) == case
+
+
+def test_a_master_without_an_acknowledging_replica_says_how_to_repair_it():
+    first = verdict(master(M, semi_sync_master_enabled=True), replica(R1, M, **DOWN))[0]
+    assert first.server == M
+    assert first.remedy.startswith(f"repair {R1}: start it")
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_reported"),
+    [({}, True), ({"is_retired": True}, False), ({"read_only": True, "former_master_key": M}, False)],
+)
+def test_a_server_that_is_being_retired_does_not_contest_the_alias(facts, is_reported):
+    servers = master(M, suggested_cluster_alias="shop"), master(R1, suggested_cluster_alias="shop", **facts)
+    assert bool(alias_conflicts(derive(servers, [], TreePolicy(), NOW))) is is_reported

@@ -8,6 +8,7 @@ import pytest
 from api.cli import show
 from api.cli.main import main
 from api.cli.verdict_printer import VerdictPrinter
+from services.leadership.raft.status import MemberStatus
 from services.model.instance import CheckOutcome, ThreadState
 from tests.unit.api.memory_node import ALONE, R1, R2, M, master, replica
 
@@ -84,3 +85,11 @@ async def test_any_error_exits_with_3(run, words):
 def test_an_unreachable_node_exits_with_3(capsys):
     assert main(["show", "-U", "http://127.0.0.1:1"]) == 3
     assert "127.0.0.1:1" in capsys.readouterr().out
+
+
+async def test_a_lost_raft_member_is_mentioned_without_changing_the_status(run, node):
+    peers = ("a:1", "b:1", "c:1")
+    node.raft = MemberStatus(bind="a:1", advertise="a:1", leader="a:1", peers=peers, reached=peers[:2])
+    status, text = await run(shop(), "eu/shop")
+    assert status == 0
+    assert "Raft: c is unreachable." in text
