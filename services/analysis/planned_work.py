@@ -10,7 +10,7 @@ from services.analysis.codes import AnalysisCode
 from services.analysis.finding import Finding
 from services.model.advice import joined
 from services.model.instance import Instance
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 
 __all__ = ["NO_WORK", "PlannedWork", "SlowSwitch"]
@@ -41,6 +41,8 @@ class SlowSwitch:
     uid: str
     name: str
     waits_for: str
+    failed: InstanceKey = NO_KEY
+    """The master that a failover is replacing."""
 
     def __str__(self) -> str:
         return f"the {self.name} is " + (
@@ -53,8 +55,18 @@ class SlowSwitch:
             return replace(finding, detail=joined((str(self), finding.detail)))
         if finding.code is not _Code.NO_WRITEABLE_MASTER:
             return finding
-        remedy = f"wait, because it continues by itself; `orchestray explain {self.uid}` shows its steps"
-        return replace(finding, reason=f"no server is writable, and {self}", remedy=remedy)
+        return replace(finding, reason=f"no server is writable, and {self}", remedy=self._remedy)
+
+    def returned_master_findings(self, master: Instance, others: Sequence[Finding]) -> Iterator[Finding]:
+        """Report a master that is up again while its failover keeps the replicas' IO threads stopped."""
+        is_reported = any(finding.severity is Severity.CRITICAL for finding in others)
+        if master.key == self.failed and master.is_last_check_valid and not is_reported:
+            reason = f"{master.key} is reachable again, but has no replica while {self}"
+            yield Finding(_Code.MASTER_CUT_OFF_FROM_REPLICAS, master.key, reason, self._remedy)
+
+    @property
+    def _remedy(self) -> str:
+        return f"wait, because it continues by itself; `orchestray explain {self.uid}` shows its steps"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,6 +92,8 @@ class PlannedWork:
             for server in servers
         )
         written = _written_replicas(findings) - self.subjects
+        if self.slow_switch is not None and master is not None:
+            yield from self.slow_switch.returned_master_findings(master, findings)
         for finding in findings:
             if finding.code is _Code.EXPOSED_READERS:  # no work on a server repairs its readers
                 is_explained = False

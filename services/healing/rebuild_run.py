@@ -80,6 +80,7 @@ class RebuildRun(Supervisor):
         self._is_copied = False
         self._looked_up_after = 0.0
         self._delay_seconds = 0
+        self._server_id: int | None = None
         self.remarks: list[str] = []
         """Additions to the summary, which name the saved files and warn of an incomplete copy."""
 
@@ -215,6 +216,8 @@ class RebuildRun(Supervisor):
         planner = self._planner
         await planner.make_plan()
         await self._deletions.check_pauses(planner.deletion, planner.view)
+        if not self._has_begun and (target := planner.view.instance(planner.target)) is not None:
+            self._server_id = target.server_id
         self._remember_delay(planner.plan)
         self._announce_plan()
         await self._save_own_channel()
@@ -341,12 +344,13 @@ class RebuildRun(Supervisor):
     async def _stop_copy(self) -> None:
         """Stop a running CLONE by opening a new fenced session, which kills the previous one.
 
-        A server that has started writable is fenced too, because its data may be incomplete.
+        The server is fenced too, as its data may be incomplete, unless another one has taken its address.
         """
         await self._env.sessions.close()
         with suppress(MySQLError):
             session = await self._env.sessions.on(self._planner.target)
-            if await self._env.cluster.is_master(session.key):
+            (row,) = await session.read("SELECT @@server_id AS id")
+            if int(row["id"]) != self._server_id or await self._env.cluster.is_master(session.key):
                 return
             if await session.is_read_only():
                 await session.set_read_only(step=REBUILD)  # CLONE has disabled super_read_only

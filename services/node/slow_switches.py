@@ -28,6 +28,8 @@ async def read_slow_switches(store: Store, runs: Iterable[Recovery], now: str) -
             continue
         wait, is_takeover = await store.journal.last_entry(run.uid, WAIT_KIND), kind_of(run.type).is_takeover
         what = wait.detail if wait is not None else ""
-        if what or not is_takeover:  # the master takes writes while a takeover is being prepared
-            slow[run.uid] = SlowSwitch(run.uid, "takeover" if is_takeover else "failover", what)
+        if not is_takeover:
+            slow[run.uid] = SlowSwitch(run.uid, "failover", what, run.analysis_entry.analyzed_instance_key)
+        elif what:  # the master takes writes while a takeover is being prepared
+            slow[run.uid] = SlowSwitch(run.uid, "takeover", what)
     return slow

@@ -249,19 +249,23 @@ async def await_restart(step: Step, env: Environment) -> None:
 
 
 async def _secure_copy(step: Step, session: FencedSession) -> None:
-    """Fence the restarted server if it is writable, and check its transactions."""
-    if was_writable := not await session.is_read_only():
+    """Check that the restarted server is the copy, and fence it if it is writable."""
+    wanted = parse_set(session, step.gtid_set)
+    _check_copied(step, wanted, await executed_on(session))
+    if not await session.is_read_only():
         await fence(session, step=str(step.number))
-    wanted, executed = parse_set(session, step.gtid_set), await executed_on(session)
-    if was_writable and (written := await _own_transactions(session, executed - wanted)):
+        await _check_not_written(step, session, await executed_on(session) - wanted)
+    if not session.dialect.mariadb:
+        await undo_read_only_start(session, step=str(step.number))
+
+
+async def _check_not_written(step: Step, session: FencedSession, added: TransactionSet) -> None:
+    if written := await _own_transactions(session, added):
         raise WrittenCopyError(
             step,
             f"it started writable, and clients wrote {written} before it was set read-only: add "
             "read_only = ON to its option file",
         )
-    _check_copied(step, wanted, executed)
-    if not session.dialect.mariadb:
-        await undo_read_only_start(session, step=str(step.number))
 
 
 async def _own_transactions(session: FencedSession, gtids: TransactionSet) -> TransactionSet:

@@ -59,6 +59,13 @@ def test_a_slow_switch_is_critical_and_says_what_it_waits_for():
     assert not commands_in(found.remedy)
 
 
+@pytest.mark.parametrize(("failed", "expected"), [(M, [(Code.MASTER_CUT_OFF_FROM_REPLICAS, M)]), (R1, [])])
+def test_a_master_that_returns_during_its_slow_failover_is_not_fine(failed, expected):
+    slow = PlannedWork(is_switching=True, slow_switch=SlowSwitch("1:a", "failover", "", failed))
+    top = master(M, is_last_check_valid=True)
+    assert codes(slow.unexplained([], top, [top])) == expected
+
+
 def test_running_replicas_are_not_credited_with_a_loaded_dump():
     dumped = dict.fromkeys(("executed_gtid_set", "gtid_purged", "foreign_purged"), DUMPED)
     top = master(M, **dumped, **{**LOSSLESS, "semi_sync_master_clients": 2})

@@ -7,7 +7,7 @@ import pytest
 
 from services.model.instance import ThreadState
 from services.planning.credentials import CREDENTIALS_QUERY
-from services.planning.setup.boot import boot_notes, boot_risks
+from services.planning.setup.boot import boot_notes, boot_risks, due_restart
 from services.planning.setup.model import Action, ServerSetup, SetupGoal
 from services.planning.setup.plan import plan_setup, why_policy_would_block
 from tests.unit.planning.builders import LOSSLESS, key, master, replica
@@ -221,3 +221,13 @@ def test_a_pair_keeps_its_semi_sync_timeout_until_a_policy_applies(goal):
     plan = plan_setup(own, [running_replica("a", **facts)], goal)
     statements = [line for line in lines(plan, Action.SQL, "m") if "semi_sync" in line]
     assert statements == [f"SET GLOBAL rpl_semi_sync_source_enabled = {value}" for value in ("OFF", "ON")]
+
+
+@pytest.mark.parametrize(
+    ("logs_updates", "is_managed", "is_due"),
+    [(False, True, True), (True, True, False), (False, False, False)],
+)
+def test_the_restart_that_a_plan_leaves_out_is_still_due(logs_updates, is_managed, is_due):
+    top = mariadb_master("10.11.9-MariaDB")
+    top = replace(top, instance=replace(top.instance, log_replica_updates_enabled=logs_updates))
+    assert ("log_slave_updates" in due_restart(top, SetupGoal(is_managed=is_managed))) is is_due
