@@ -53,9 +53,15 @@ class SlowSwitch:
         """Add the switch to a finding about the outage that it has yet to end."""
         if finding.consequence is Consequence.NO_MASTER:
             return replace(finding, detail=joined((str(self), finding.detail)))
+        if self.is_about_old_master(finding):
+            return replace(finding, detail=joined((str(self), finding.detail)), remedy=self._remedy)
         if finding.code is not _Code.NO_WRITEABLE_MASTER:
             return finding
         return replace(finding, reason=f"no server is writable, and {self}", remedy=self._remedy)
+
+    def is_about_old_master(self, finding: Finding) -> bool:
+        """Return whether the finding shows that the failover has promoted a replica, but has not ended."""
+        return finding.server == self.failed and finding.code in (_Code.LOST_REPLICA, _Code.DEPOSED_MASTER)
 
     def returned_master_findings(self, master: Instance, others: Sequence[Finding]) -> Iterator[Finding]:
         """Report a master that is up again while its failover keeps the replicas' IO threads stopped."""
@@ -95,7 +101,9 @@ class PlannedWork:
         if self.slow_switch is not None and master is not None:
             yield from self.slow_switch.returned_master_findings(master, findings)
         for finding in findings:
-            if finding.code is _Code.EXPOSED_READERS:  # no work on a server repairs its readers
+            if finding.code is _Code.EXPOSED_READERS or (
+                self.slow_switch is not None and self.slow_switch.is_about_old_master(finding)
+            ):  # no work on a server repairs its readers
                 is_explained = False
             elif finding.code in _SIGNS_OF_WRITES and finding.server in written:
                 is_explained = self.is_switching

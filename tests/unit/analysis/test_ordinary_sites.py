@@ -66,6 +66,13 @@ def test_a_master_that_returns_during_its_slow_failover_is_not_fine(failed, expe
     assert codes(slow.unexplained([], top, [top])) == expected
 
 
+def test_a_slow_failover_is_not_fine_until_it_has_ended():
+    slow = PlannedWork(is_switching=True, slow_switch=SlowSwitch("1:a", "failover", "", M))
+    findings = [finding_of(Code.LOST_REPLICA, M), finding_of(Code.REPLICA_STOPPED, R2)]
+    (found,) = slow.unexplained(findings, master(R1), [])
+    assert (found.server, found.remedy.split(",")[0]) == (M, "wait")
+
+
 def test_running_replicas_are_not_credited_with_a_loaded_dump():
     dumped = dict.fromkeys(("executed_gtid_set", "gtid_purged", "foreign_purged"), DUMPED)
     top = master(M, **dumped, **{**LOSSLESS, "semi_sync_master_clients": 2})
