@@ -66,6 +66,8 @@ LOCK_WAIT_STATES = frozenset(
     f"Waiting for {kind} lock"
     for kind in ("global read", "backup", "commit", "table metadata", "schema metadata", "table level")
 )
+_LAG_SECONDS = 5
+"""A busy replica often lags by less, and its polls must stay cheap."""
 _BLANK = Instance(key=NO_KEY)
 _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
 """The values to which the replication fields are reset when a server has no channel."""
@@ -93,7 +95,7 @@ def _lock_wait(states: Iterable[Any]) -> str:
 
 def may_hide_lock_wait(lag: object, delay: object) -> bool:
     """Return whether a MariaDB replica lags enough to read its process list, for its parallel workers."""
-    return not int(str(delay or 0)) and int(str(lag or 0)) > 1
+    return not int(str(delay or 0)) and int(str(lag or 0)) >= _LAG_SECONDS
 
 
 def apply_worker_states(instance: Instance, threads: Sequence[Row]) -> Instance:

@@ -31,7 +31,8 @@ def test_a_single_member_leads_and_keeps_its_state_after_a_crash(setup: RaftNode
     node.start()
     setup.leader()
     node.wait_settled(topology.master, topology.replicas)
-    assert node.instances()[str(preferred.key)]["PromotionRule"] == "prefer"
+    # Registrations are read about once a second, and only after the log has been applied.
+    wait_until(lambda: node.instances()[str(preferred.key)]["PromotionRule"] == "prefer", 10)
     topology.master.kill()
     node.wait_settled(preferred, [other])
     done = wait_until(

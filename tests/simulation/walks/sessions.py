@@ -79,6 +79,8 @@ class Session:
             return [{"connections": _MAX_CONNECTIONS}]
         if "Max_used_connections" in statement:
             return [{"Value": CLIENTS}]
+        if statement.startswith("SELECT @@server_id"):
+            return [{"id": host.number}]
         if statement == "SHOW PROCESSLIST":
             return []
         assert statement.startswith("SHOW BINLOG EVENTS"), f"the simulation cannot answer {statement}"

@@ -21,7 +21,7 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.survival import OutagePrediction, Outcome
 from services.recovery.failover.shared_hosts import servers_on_host, without_node
 from tests.support.findings import commands_in
-from tests.unit.analysis.test_verdict import ACKS, DOWN, DUPLICATE, codes, running, verdict
+from tests.unit.analysis.verdicts import ACKS, DOWN, DUPLICATE, codes, running, verdict
 from tests.unit.api import memory_node
 from tests.unit.api.memory_node import NOW, R1, R2, M, settings
 from tests.unit.planning.builders import LOSSLESS
