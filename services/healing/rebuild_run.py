@@ -17,13 +17,12 @@ from services.changes.cluster_locks import ClusterLock
 from services.changes.cluster_states import State
 from services.changes.environment import Supervisor
 from services.changes.errors import ChangeRefusedError
-from services.changes.executor import Executor
+from services.changes.executor import ALL_ACTIONS, Executor
 from services.changes.hooks import stop_on_term_end
 from services.changes.journal.plans import plan_entry, restore_environment
 from services.changes.results import ChangeResult
 from services.changes.runner import ChangeRunner
 from services.changes.step_errors import StepFailedError
-from services.changes.steps.fencing import fence
 from services.changes.steps.following import copy_channel
 from services.changes.steps.rebuilding import WrittenCopyError
 from services.changes.steps.source_names import alias_map
@@ -43,7 +42,7 @@ from services.planning.plan import Plan, Step, in_sequence
 from services.planning.rejoin.delete_gate import DeleteDecision, approval
 from services.planning.rejoin.rebuild import REBUILD, rejoin_with_own_channel
 from services.planning.step_kinds import StepKind
-from services.planning.step_options import CopyOptions, DelayOptions
+from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions
 from services.registrations.own_downtimes import begin_downtime, end_downtime
 
 __all__ = ["APPROVED_KIND", "REPEATABLE_KIND", "RebuildRun"]
@@ -352,7 +351,14 @@ class RebuildRun(Supervisor):
             (row,) = await session.read("SELECT @@server_id AS id")
             if int(row["id"]) != self._server_id or await self._env.cluster.is_master(session.key):
                 return
-            if await session.is_read_only():
-                await session.set_read_only(step=REBUILD)  # CLONE has disabled super_read_only
-            else:
-                await fence(session, step=REBUILD)
+            # CLONE has disabled super_read_only, so even a read-only server needs the step.
+            options = ReadOnlyOptions(all_accounts=True, fences=not await session.is_read_only())
+            step = Step(
+                number=0,
+                stage=0,
+                kind=StepKind.SET_READ_ONLY,
+                instance=session.key,
+                what="fence it",
+                options=options,
+            )
+            await ALL_ACTIONS[step.kind](step, self._env)

@@ -152,7 +152,7 @@ def test_unsafe_rebuilds_are_refused_and_an_empty_server_is_provisioned(mysqld):
             assert "precious" in rebuild_refusal(cluster, *request)
             new.execute("DROP DATABASE precious")
             message = rebuild_refusal(cluster, *request)
-            assert "lacks the clone plugin" in message and "GRANT CLONE_ADMIN" in message
+            assert "lacks the clone plugin" in message and "CLONE_ADMIN, BACKUP_ADMIN ON *.*" in message
             new.execute("GRANT CLONE_ADMIN ON *.* TO orchestray")
             new.options = dict(first.options)
             new.restart()
