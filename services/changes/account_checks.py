@@ -146,7 +146,9 @@ class AccountChecks:
         self, attempt: LoginAttempt, account: ReplicationAccount, model: Instance
     ) -> str:
         """Advise on an account that the current source accepts. A logged change might stop the replica."""
-        if attempt.server == model.master_key:
+        # If it once worked here, its password has probably changed, and the source would count a refusal too.
+        is_changed = bool(attempt.account) and self._occasion < Occasion.OPERATION
+        if is_changed or attempt.server == model.master_key:
             return ""
         current = await self._attempt(model.master_key, account, model)
         if current is None or current.error:

@@ -33,7 +33,8 @@ def missing_on_servers(target: Instance, donor: Instance, *, by_hook: bool, is_r
         target.lacks_clone_plugin
         or donor.lacks_clone_plugin
         or "CLONE_ADMIN" in lacking[target.key]
-        or not {"BACKUP_ADMIN", "SHOW VIEW"}.isdisjoint(lacking[donor.key])
+        or "BACKUP_ADMIN" in lacking[donor.key]
+        or ("SHOW VIEW" in lacking[donor.key] and not target.needs_accept_loss)
     )
     if not is_refused and (by_hook or not cannot_clone):
         return []
