@@ -22,6 +22,7 @@ from services.views.words import format_time_of_day, pluralize, shorten_message
 __all__ = ["ClusterFacts", "State", "cluster_state", "max_lag"]
 
 _EVIDENCE_WAIT_SECONDS = 5.0
+_COMMIT_WAIT_SECONDS = 2.0
 _BY_CONSEQUENCE = {
     Consequence.NO_MASTER: Health.NO_MASTER,
     Consequence.WRITES_STOPPED: Health.WRITES_BLOCKED,
@@ -91,6 +92,8 @@ def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
         yield State(_health_of(shown), TONES[shown.severity], sentence_of(shown, facts.about) + rest)
     if master is None or master.last_check_outcome is CheckOutcome.UNKNOWN:
         yield State(Health.UNKNOWN, "warn", "The master has not been polled yet.")
+    elif _has_just_returned(master):
+        yield State(Health.UNKNOWN, "warn", "The master is reachable again, but its commits may still wait.")
     elif master.is_downtimed or master.maintenance:
         text = f"{facts.statuses[master.key].sentence} Automatic failover is paused."
         yield State(Health.DOWNTIME, "pause", text)
@@ -100,6 +103,12 @@ def _applicable_states(facts: ClusterFacts) -> Iterator[State]:
             "warn" if facts.has_node_fault else "pause",
             f"No automatic failover: {facts.succession.reason}.",
         )
+
+
+def _has_just_returned(master: Instance) -> bool:
+    """Return whether a semi-sync master has ended a hang too recently for a poll to show waiting commits."""
+    is_recent = bool(master.returned_at) and master.checked_at - master.returned_at < _COMMIT_WAIT_SECONDS
+    return is_recent and master.semi_sync_master_enabled and not (master.is_downtimed or master.maintenance)
 
 
 def _health_of(finding: Finding) -> Health:

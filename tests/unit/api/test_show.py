@@ -93,3 +93,10 @@ async def test_a_lost_raft_member_is_mentioned_without_changing_the_status(run, 
     status, text = await run(shop(), "eu/shop")
     assert status == 0
     assert "Raft: c is unreachable." in text
+
+
+@pytest.mark.parametrize(("seconds", "status"), [(0.5, 3), (5, 0)])
+async def test_a_semi_sync_master_that_has_just_ended_a_hang_is_not_fine_yet(run, seconds, status):
+    semi_sync = {"semi_sync_master_enabled": True, "semi_sync_master_status": True}
+    top = {**semi_sync, "returned_at": master(M).checked_at - seconds}
+    assert (await run(shop(top), "eu/shop"))[0] == status
