@@ -221,11 +221,11 @@ def _check_pools(watched_cluster: WatchedCluster, replica: MySQLServer) -> None:
 def check_registrations_reach_all_nodes(acting: Node, nodes: Sequence[Node], replica: MySQLServer) -> None:
     """Check that every node shows the registrations made on one node, and then their removal."""
     server, cluster, shown = f"{replica.host}/{replica.port}", acting.api("clusters")[0], {}
+    acting.name_cluster(cluster, "shop")
     for path in (
         f"begin-downtime/{server}/me/disk/1h",
         f"begin-maintenance/{server}/me/disk",
         f"register-hostname-unresolve/{server}/vip",
-        f"set-cluster-alias/{cluster}?alias=shop",
         f"tag/{server}?tag=role=backup",
         f"submit-pool-instances/web?instances={replica.key}",
         f"host-attribute/{replica.host}/rack/7",
