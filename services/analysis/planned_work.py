@@ -101,9 +101,10 @@ class PlannedWork:
         if self.slow_switch is not None and master is not None:
             yield from self.slow_switch.returned_master_findings(master, findings)
         for finding in findings:
+            # No work on a server repairs its readers, and a slow failover is no longer planned work.
             if finding.code is _Code.EXPOSED_READERS or (
                 self.slow_switch is not None and self.slow_switch.is_about_old_master(finding)
-            ):  # no work on a server repairs its readers
+            ):
                 is_explained = False
             elif finding.code in _SIGNS_OF_WRITES and finding.server in written:
                 is_explained = self.is_switching
