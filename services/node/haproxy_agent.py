@@ -17,7 +17,13 @@ from services.host.limits import raise_open_file_limit
 from services.host.ports import unmapped
 from services.host.times import utc_now
 from services.integrations.proxies.announced_writers import OVERLAP_SECONDS, AnnouncedWriters
-from services.integrations.proxies.haproxy import HOLD, AgentRequestError, agent_check_response
+from services.integrations.proxies.haproxy import (
+    HOLD,
+    READY,
+    REPLACED,
+    AgentRequestError,
+    agent_check_response,
+)
 from services.integrations.proxies.writer_checks import WriterChecks
 from services.model.addresses import is_allowed
 from services.model.keys import InstanceKey
@@ -43,6 +49,7 @@ _HOLD_SHARE = 0.1
 that was between two checks, or at another node, has not heard the new answer yet."""
 _DRAIN_SECONDS = 2.0
 """Shorter than the time that a rebuild or a restart gives the proxies."""
+_WRITER_DRAIN_SECONDS = 0.05
 _SERVING = "up"
 _FORGET_SECONDS = 10.0
 _STATUS_SECONDS = 0.005
@@ -58,12 +65,22 @@ class _Question:
     asked_at: float
     waiting: set[_Check] = field(default_factory=set)
     was_serving_reads: bool = False
+    was_writer: bool = False
+    drained_at: float | None = None
 
     def reply(self) -> str:
-        """Give a reader that leaves the weight 0 first, so that its running queries can finish."""
-        age = time.monotonic() - self.changed_at
-        if self.was_serving_reads and self.answer and age < _DRAIN_SECONDS:
+        """Drain a server that leaves, because ``down`` closes its connections.
+
+        A reader's running queries can then finish. Waiting clients stop trying a replaced master, and so
+        are not closed with it.
+        """
+        now = time.monotonic()
+        if self.was_serving_reads and self.answer and now - self.changed_at < _DRAIN_SECONDS:
             return "0%"
+        if self.was_writer and self.answer == REPLACED:
+            self.drained_at = self.drained_at or now
+            if now - self.drained_at < _WRITER_DRAIN_SECONDS:
+                return "drain"
         return "up 100%" if self.answer == _SERVING else self.answer
 
 
@@ -237,6 +254,7 @@ class HAProxyAgent:
 def _update(question: _Question, answer: str, now: float) -> None:
     if answer != question.answer:
         question.was_serving_reads = question.answer == _SERVING
-        question.answer, question.changed_at = answer, now
+        question.was_writer = question.answer == READY if question.answer else question.was_writer
+        question.answer, question.changed_at, question.drained_at = answer, now, None
         for check in tuple(question.waiting):
             check.reply(question.reply())

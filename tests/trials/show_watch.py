@@ -5,10 +5,11 @@ from __future__ import annotations
 import threading
 import time
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from services.model.keys import InstanceKey
 from tests.chaos.checker import Violation
 from tests.support.nodes.node import Node, key_of
 from tests.trials.cluster import Cluster
@@ -85,10 +86,22 @@ def _exits_with_0(standing: dict, cluster: dict) -> bool:
 class ShowWatch:
     """Reads the replies that ``show`` reads, because starting the command takes too much CPU time."""
 
-    def __init__(self, node: Node, cluster: Cluster, *, is_excused: Callable[[dict], bool]) -> None:
-        """``is_excused`` gets the cluster's state, and returns whether a person keeps the clients out."""
+    def __init__(
+        self,
+        node: Node,
+        first_master: Callable[[], InstanceKey],
+        names: Callable[[], Mapping[str, str]],
+        *,
+        is_managed: bool,
+        is_excused: Callable[[dict], bool],
+    ) -> None:
+        """``names`` returns the servers' names in the writes, by host or by host and port.
+
+        ``is_excused`` gets the cluster's state, and returns whether a person keeps the clients out.
+        """
         self.samples: list[Sample] = []
-        self._node, self._cluster, self._is_excused = node, cluster, is_excused
+        self._node, self._first_master, self._names = node, first_master, names
+        self._is_managed, self._is_excused = is_managed, is_excused
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
@@ -100,7 +113,7 @@ class ShowWatch:
 
     def violations(self, writes: Sequence[Write]) -> list[Violation]:
         """Return the first violation of each rule. ``writes`` have the times of ``time.monotonic``."""
-        samples, is_managed = self.samples.copy(), self._cluster.can_be_rebuilt
+        samples, is_managed = self.samples.copy(), self._is_managed
         rules = false_assurances(samples, writes, is_managed=is_managed), false_alarms(samples, writes)
         return [Violation("show", self._with_names(text)) for rule in rules if (text := next(rule, ""))]
 
@@ -112,22 +125,20 @@ class ShowWatch:
         return self._with_names("".join(lines))
 
     def _with_names(self, text: str) -> str:
-        for name, server in self._cluster.servers.items():
-            text = text.replace(server.host, f"<{name}>")
+        for address, name in self._names().items():
+            text = text.replace(address, f"<{name}>")
         return text
 
     def _run(self) -> None:
-        trying_since, key = time.monotonic(), self._cluster[self._cluster.master].key
+        trying_since, key = time.monotonic(), self._first_master()
         while not self._stopped.wait(1):
             asked_at = time.monotonic()
             with suppress(AssertionError, OSError):  # `show` then exits with 3
                 standing = self._node.api("v2/overview", _REPLY_SECONDS)["Standing"]
                 shown = self._node.api(f"v2/clusters/{key}/tree", _REPLY_SECONDS)["Cluster"]
                 trying_since = time.monotonic() if self._is_excused(shown) else trying_since
-                key, master = (
-                    key_of(shown["MasterKey"]),
-                    self._cluster.name_of(shown["MasterKey"]["Hostname"]),
-                )
+                key, names = key_of(shown["MasterKey"]), self._names()
+                master = names.get(str(key)) or names.get(shown["MasterKey"]["Hostname"], "")
                 if not self._stopped.is_set():
                     self.samples.append(
                         Sample(
@@ -139,3 +150,14 @@ class ShowWatch:
                             trying_since,
                         )
                     )
+
+
+def watch_show(node: Node, cluster: Cluster, *, is_excused: Callable[[dict], bool]) -> ShowWatch:
+    """Return a watch for a trial's cluster, whose hosts may not exist yet."""
+    return ShowWatch(
+        node,
+        lambda: cluster[cluster.master].key,
+        lambda: {host.address: name for name, host in cluster.hosts.items()},
+        is_managed=cluster.can_be_rebuilt,
+        is_excused=is_excused,
+    )

@@ -24,7 +24,7 @@ from tests.trials.preparation import Preparation
 from tests.trials.route import Route
 from tests.trials.saving import save_trial
 from tests.trials.scenario import MASTER, RESTARTS, Condition
-from tests.trials.show_watch import ShowWatch
+from tests.trials.show_watch import watch_show
 from tests.trials.verdict import Outcome, TrialVerdict, judge, with_monitoring_violations, with_violations
 
 _WATCH_SECONDS = 10  # a healthy master is watched for this long
@@ -40,7 +40,7 @@ class Trial:
         self._cluster, self._console, self._scenario = cluster, console, cluster.scenario
         self._clients = Clients(cluster)
         self._monitoring = MonitoringCheck(cluster, console)
-        self._watch = ShowWatch(console.node, cluster, is_excused=lambda _: self._clients.is_idle)
+        self._watch = watch_show(console.node, cluster, is_excused=lambda _: self._clients.is_idle)
         self._evidence: Evidence | None = None
         self._fault_at = 0.0
         self._timeline: list[str] = []

@@ -12,14 +12,15 @@ from itertools import chain
 from services.analysis.binlog_sources import why_log_differs
 from services.analysis.readers import RETIRED_READER, ReadState, ReadVerdicts
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.keys import InstanceKey, InvalidInstanceKeyError
+from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["HOLD", "AgentRequestError", "agent_check_response"]
+__all__ = ["HOLD", "READY", "REPLACED", "AgentRequestError", "agent_check_response"]
 
 HOLD = "hold "
 """A request with this prefix lets the agent delay its reply until the answer changes."""
+READY, REPLACED = "ready up", "down #not the master"
 _USAGE = 'use agent-send "ROLE HOST:PORT ALIAS\\n", with the role writer, reader or binlog'
 
 
@@ -64,26 +65,30 @@ def agent_check_response(
         respond = _reader_response if role == "reader" else _binlog_response
         return "down #the master" if key == announced else respond(server, named, readers)
     on_writer_check(named.id, key)
-    if announced is not None:
-        return "ready up" if key == announced else "down #not the master"
+    if announced is None:
+        return _writer_response(server, named, topology)
+    if announced == NO_KEY and key == cluster.master_key:
+        return "down #writes are paused"
+    return READY if key == announced else REPLACED
+
+
+def _writer_response(server: Instance, cluster: Cluster, topology: Topology) -> str:
     # A detached replica is also a master, but it must not receive this cluster's clients.
-    if why := _why_not_writer(server, cluster) if named is cluster else "not in the cluster":
-        return f"down #{why}"
+    if topology.cluster_of(server.key) is not cluster:
+        return "down #not in the cluster"
+    if server.key != cluster.master_key:
+        return REPLACED
+    if server.read_only:
+        return "down #read-only"
     if _has_stopped(server, topology):  # its `down` would disconnect the waiting clients that are trying it
         return "drain"
     # Writers start disabled, or all would be up until their first check.
-    return "ready up" if server.is_last_check_valid else ""
+    return READY if server.is_last_check_valid else ""
 
 
 def _has_alias_or_id(cluster: Cluster, alias: str) -> bool:
     """Return whether the cluster has this alias or ID. Its name is rejected: it changes with the master."""
     return not cluster.is_fragment and alias != cluster.name and alias in (cluster.alias, cluster.id)
-
-
-def _why_not_writer(server: Instance, cluster: Cluster) -> str:
-    if server.key != cluster.master_key:
-        return "not the master"
-    return "read-only" if server.read_only else ""
 
 
 def _has_stopped(master: Instance, topology: Topology) -> bool:
@@ -121,4 +126,4 @@ def _binlog_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) 
         return "down #not in the cluster" if is_leaving else ""
     if verdict.state in (ReadState.EXCLUDED, ReadState.BARRED):
         return f"down #{verdict.why}"
-    return "ready up" if server.is_last_check_valid and verdict.state is not ReadState.UNREACHABLE else ""
+    return READY if server.is_last_check_valid and verdict.state is not ReadState.UNREACHABLE else ""

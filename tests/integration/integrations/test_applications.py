@@ -81,7 +81,9 @@ def test_writers_follow_a_takeover_and_wait_through_a_crash(cluster, tmp_path):
         assert target(cluster, proxy.port) == cluster.wait_settled().port == second.port
         assert target(cluster, proxy.ports[3309]) != second.port
         second.kill()
-        assert target(cluster, proxy.port) == cluster.master().port
+        with ThreadPoolExecutor(40) as crowd:  # some are trying the dead master at the moment of the switch
+            targets = set(crowd.map(lambda _: target(cluster, proxy.port), range(40)))
+        assert targets == {cluster.master().port}
 
 
 @pytest.mark.long

@@ -91,6 +91,10 @@ class Writers:
             if self._stop.wait(0.04):
                 return
 
+    @property
+    def is_stopped(self):
+        return self._stop.is_set()
+
     def stop(self):
         self._stop.set()
         for thread in self._threads:

@@ -39,7 +39,7 @@ from tests.trials.console import Console, named_command
 from tests.trials.evidence import Command
 from tests.trials.saving import save_trial
 from tests.trials.scenario import MASTER
-from tests.trials.show_watch import ShowWatch
+from tests.trials.show_watch import watch_show
 from tests.trials.trial import within
 from tests.trials.verdict import Outcome, TrialVerdict, with_violations
 
@@ -57,7 +57,7 @@ class BriefTrial:
         self._site, self._node, self._scenario = site, node, site.brief
         self._console, self._clients = Console(node, site), Clients(site)
         self._faults = Faults(site, node, self._note)
-        self._show = ShowWatch(node, site, is_excused=lambda _: self._clients.is_idle)
+        self._show = watch_show(node, site, is_excused=lambda _: self._clients.is_idle)
         self._evidence = BriefEvidence(scenario=site.brief)
         self._crowd: Crowd | None = None
         self._proxy: HAProxyProcess | None = None

@@ -23,7 +23,7 @@ from tests.trials.cluster import SETUP_SECONDS, TABLES
 from tests.trials.console import Console
 from tests.trials.saving import save_trial
 from tests.trials.scenario import MASTER
-from tests.trials.show_watch import ShowWatch, critical_lines
+from tests.trials.show_watch import critical_lines, watch_show
 from tests.trials.sites.dba import Dba, RefusedError, Shown
 from tests.trials.sites.mishaps import cause_mishap
 from tests.trials.sites.scenario import Mishap
@@ -47,7 +47,7 @@ class SiteTrial:
         self._site, self._node, self._scenario = site, node, site.site
         self._console, self._clients = Console(node, site), Clients(site)
         self._dba = Dba(site, node, self._console)
-        self._watch = ShowWatch(node, site, is_excused=lambda _: False)
+        self._watch = watch_show(node, site, is_excused=lambda _: False)
         self._violations: list[Violation] = []
         self._read: list[str] = []
         self._timeline: list[str] = []

@@ -18,8 +18,12 @@ class GroupSite(WatchedGroup):
         self.replica.options["read-only"] = "ON"
         master = self.master()
         master.execute("CREATE DATABASE app", "CREATE TABLE app.written (id BIGINT PRIMARY KEY, port INT)")
-        self._writers = Writers(self.group.servers, master.account, None, pause=0.2, timeout=8)
-        cleanup.callback(self._writers.stop)
+        self.writers = Writers(self.group.servers, master.account, None, pause=0.2, timeout=8)
+        cleanup.callback(self.writers.stop)
+
+    @property
+    def takes_writes(self):
+        return not self.writers.is_stopped
 
     def _await_replication(self):
         self.write_and_await(f"marker_{time.time_ns()}")
@@ -82,7 +86,7 @@ class GroupSite(WatchedGroup):
             done = orchestray("-c", "graceful-master-takeover-auto", "-a", "shop", "-U", self.node.url)
             assert done.returncode == 0, done.stderr
             assert self.master() is not behind
-            self._writers.wait_for_write(5)
+            self.writers.wait_for_write(5)
 
     def block_master(self):
         self.heal()
@@ -95,9 +99,9 @@ class GroupSite(WatchedGroup):
         assert self.master() is new
 
     def check(self):
-        self._writers.wait_for_write()
-        self._writers.stop()
-        acknowledged = self._writers.acknowledged
+        self.writers.wait_for_write()
+        self.writers.stop()
+        acknowledged = self.writers.acknowledged
         self.until(lambda: len({frozenset(rows_of(server)) for server in self.servers}) == 1)
         assert {row for row, _, _ in acknowledged} <= rows_of(self.replica), "acknowledged writes were lost"
         assert self.kind != "single-primary" or not has_two_writers(acknowledged)

@@ -45,6 +45,11 @@ class ReplicatedSite:
         ).node
         cluster.supervise()
         cluster.write_everywhere()
+        self.writers = cluster.writers
+
+    @property
+    def takes_writes(self):
+        return not (self._is_standby or self.writers.is_stopped)
 
     def _use_names(self, prefix):
         master, *replicas = self.servers

@@ -18,7 +18,7 @@ from tests.chaos.node import ChaosNode
 from tests.support.changes.healing import copy_hook
 from tests.support.waiting import wait_until
 from tests.trials.cluster import SETUP_SECONDS
-from tests.trials.show_watch import ShowWatch
+from tests.trials.show_watch import watch_show
 from tests.trials.trial import within
 from tests.trials.verdict import Outcome, TrialVerdict, with_violations
 from tests.trials.walks import rows
@@ -77,7 +77,7 @@ class WalkTrial:
     def __init__(self, site: Site, node: ChaosNode, walk_log: WalkLog) -> None:
         self._site, self._node, self._walk_log = site, node, walk_log
         self._operator = Operator(site, node)
-        self._watch = ShowWatch(node, site, is_excused=self._is_held_back)
+        self._watch = watch_show(node, site, is_excused=self._is_held_back)
         self._events = Events(site, self._operator)
 
     def run(self, starting: threading.Lock, logs: Path, *, keep: bool) -> TrialVerdict:

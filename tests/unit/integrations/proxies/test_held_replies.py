@@ -53,7 +53,7 @@ def endless_hold(monkeypatch):
 async def test_a_takeover_releases_the_old_writer_and_then_the_new_one(agent):
     old, new = await agent.held(f"hold writer {OLD}", 1200), await agent.held(f"hold writer {NEW}")
     agent.announce(WriterChange(agent.cluster_id, NO_KEY), time.monotonic())
-    assert set(await old) == {"down #not the master"} and not new.done()
+    assert set(await old) == {"down #writes are paused"} and not new.done()
     assert await agent.ask(f"writer {OLD}") == "ready up", "released configurations follow only the polls"
     agent.announce(WriterChange(agent.cluster_id, NEW), time.monotonic())
     assert await new == ["ready up"]
@@ -62,8 +62,9 @@ async def test_a_takeover_releases_the_old_writer_and_then_the_new_one(agent):
 
 @pytest.mark.usefixtures("endless_hold")
 async def test_a_master_that_may_commit_goes_down_first(agent):
-    new, began = await agent.held(f"hold writer {NEW}"), time.monotonic()
-    agent.announce(WriterChange(agent.cluster_id, NEW, may_overlap=True), began)
+    old, new = await agent.held(f"hold writer {OLD}"), await agent.held(f"hold writer {NEW}")
+    agent.announce(WriterChange(agent.cluster_id, NEW, may_overlap=True), began := time.monotonic())
+    assert await old == ["down #writes are paused"]
     assert await new == ["ready up"] and time.monotonic() - began >= 0.05
 
 
@@ -75,6 +76,15 @@ async def test_a_former_leader_releases_its_checks_and_holds_empty_replies_brief
     assert await held == [""]
     began = time.monotonic()
     assert await agent.ask(f"hold writer {OLD}") == "" and time.monotonic() - began >= 0.09
+
+
+async def test_a_replaced_master_is_drained_before_its_connections_are_closed(agent):
+    assert await agent.ask(f"hold writer {OLD}") == "ready up"
+    agent.announce(WriterChange(agent.cluster_id, NEW), time.monotonic())
+    await asyncio.sleep(0.06)  # a proxy that asks late gets its turn too
+    assert await agent.ask(f"hold writer {OLD}") == "drain"
+    await asyncio.sleep(0.06)
+    assert await agent.ask(f"hold writer {OLD}") == "down #not the master"
 
 
 async def test_the_empty_reply_for_an_unknown_server_is_held(agent):
