@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from services.config import Settings
-from services.integrations.proxies.login_check import why_check_fails
+from services.inspection.proxy_survey import proxy_steps
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Connection, Row
@@ -27,7 +26,6 @@ from services.planning.setup.configuration import missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
 from services.planning.setup.precautions import precaution_notes
-from services.planning.setup.proxy_account import check_account_steps, uses_sha2_check
 from services.policies.features import rebuild_features, rewind_features
 from services.policies.polling import login
 
@@ -98,7 +96,7 @@ async def read_setup_plan(
         return replace(plan, steps=[*steps, again] if steps else [])
     return replace(
         plan,
-        steps=[*steps, *plan_setup(own, replicas, goal), *await _proxy_steps(own, servers, settings)],
+        steps=[*steps, *plan_setup(own, replicas, goal), *await proxy_steps(own, servers, settings)],
         due_restart=due_restart(own, goal),
         policy_problem=why_policy_would_block(own, replicas, goal),
         adds_continue="OnLastReplicaLost" in keys,
@@ -108,18 +106,6 @@ async def read_setup_plan(
             *precaution_notes(own, replicas),
         ],
     )
-
-
-async def _proxy_steps(
-    master: ServerSetup, servers: Sequence[Instance], settings: Settings
-) -> list[SetupStep]:
-    if not settings.HAProxyAgentAddress or master.variables.get("require_secure_transport") == "ON":
-        return []
-    uses_sha2 = uses_sha2_check(server.version for server in servers)
-    with suppress(OSError):
-        if await asyncio.to_thread(why_check_fails, master.instance.polled_address, uses_sha2=uses_sha2):
-            return check_account_steps(master, uses_sha2=uses_sha2)
-    return []
 
 
 def _mode_notes(master: Instance, goal: SetupGoal, *, adds_policy: bool) -> Iterator[str]:
