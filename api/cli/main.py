@@ -16,6 +16,7 @@ When you are paged:
 
 Get started:
   orchestray serve --sandbox          try it on real servers on this machine
+  orchestray setup HOST               prepare a cluster for failovers, and configure this node
   orchestray check --config FILE      find out whether a failover would work on your servers
   orchestray serve --config FILE      run a node in the foreground
 
@@ -72,6 +73,7 @@ SUBCOMMANDS = {
     "rolling-restart": "api.cli.rolling_restart.main",
     "sandbox": "api.cli.sandbox",
     "serve": "api.cli.serve",
+    "setup": "api.cli.setup.main",
     "show": "api.cli.show",
     "status": "api.cli.cluster",
     "template": "api.cli.template",

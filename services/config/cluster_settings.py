@@ -31,7 +31,7 @@ BY_CLUSTER = frozenset(
         "HookOutputBytes", "DurabilityPolicy", "OnLastReplicaLost", "RejoinByRewind",
         "MoveScheduledEvents", "CloseConnectionsAfterTakeover", "CloseConnectionsAgainAfterSeconds",
         "PreRebuildProcesses", "RebuildProcesses", "RebuildTimeoutSeconds",
-        "FailRecoveryOnFailedPostFailoverProcesses", "TestReplicationLogins",
+        "FailRecoveryOnFailedPostFailoverProcesses", "TestReplicationLogins", "ReplicationCredentialsQuery",
         "ProxySQLAdminAddress", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLHostgroups",
         "ProxySQLPreFailoverAction", "ProxySQLDrainMilliseconds",
     }

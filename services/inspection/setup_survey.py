@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from services.config import Settings
@@ -29,7 +29,7 @@ from services.planning.setup.precautions import precaution_notes
 from services.policies.features import rebuild_features, rewind_features
 from services.policies.polling import login
 
-__all__ = ["SetupPlan", "read_setup", "read_setup_plan"]
+__all__ = ["SetupPlan", "all_grants", "read_setup", "read_setup_plan"]
 
 _TIMEOUT_SECONDS = 5.0
 _TABLE_ACCESS_DENIED = 1142
@@ -57,6 +57,8 @@ class SetupPlan:
     """Whether the steps set ``OnLastReplicaLost``, which fixes ``policy_problem``."""
     notes: Sequence[str] = ()
     due_restart: str = ""
+    servers: Sequence[ServerSetup] = ()
+    """What the steps are based on, the master first. It is empty unless they cover the settings."""
 
 
 async def read_setup_plan(
@@ -66,8 +68,12 @@ async def read_setup_plan(
     given_keys: frozenset[str],
     *,
     is_manual: bool,
+    read: Callable[[Instance, Settings], Awaitable[ServerSetup | None]] | None = None,
 ) -> SetupPlan:
-    """Return the plan for one cluster. ``is_manual`` asks for semi-sync by hand."""
+    """Return the plan for one cluster. ``is_manual`` asks for semi-sync by hand.
+
+    ``read`` takes the place of `read_setup` while orchestray's account may not exist.
+    """
     goal = SetupGoal(
         is_managed=settings.DurabilityPolicy != "unmanaged",
         may_continue=settings.OnLastReplicaLost == "continue",
@@ -81,7 +87,7 @@ async def read_setup_plan(
     others, obstacle = [server for server in servers if server.key != master.key], why_no_plan(servers)
     keys = missing_keys(master, others, goal) if others and not (master.in_group or obstacle) else {}
     planned = replace(settings, **keys)  # the grants must cover the keys that the plan adds
-    results = await asyncio.gather(*(read_setup(server, planned) for server in servers))
+    results = await asyncio.gather(*((read or read_setup)(server, planned) for server in servers))
     setups = {setup.instance.key: setup for setup in results if setup is not None}
     steps = grant_steps(master, list(setups.values()))
     if master.in_group:
@@ -98,6 +104,7 @@ async def read_setup_plan(
         plan,
         steps=[*steps, *plan_setup(own, replicas, goal), *await proxy_steps(own, servers, settings)],
         due_restart=due_restart(own, goal),
+        servers=[own, *replicas],
         policy_problem=why_policy_would_block(own, replicas, goal),
         adds_continue="OnLastReplicaLost" in keys,
         notes=[
@@ -130,10 +137,7 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
             )
             variables = {str(row["Variable_name"]): str(row["Value"]) for row in rows}
             version, account = variables["version"], account_of(grants)
-            missing = missing_privileges(version, grants)
-            statements = [missing.statement] if missing else []
-            if names := _rebuild_privileges(version, grants, settings):
-                statements.append(f"GRANT {', '.join(names)} ON *.* TO {account}")
+            statements = _global_grants(version, grants, settings)
             for scope, table in _tables_to_read(version, settings).items():
                 if await _select(connection, f"SELECT 1 FROM {table} LIMIT 0") is None:  # noqa: S608
                     statements.append(f"GRANT SELECT ON {scope} TO {account}")
@@ -160,6 +164,20 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
         connect_retry=None if seconds is None else int(seconds),
         retry_count=None if count is None else int(count),
     )
+
+
+def all_grants(version: str, account: str, settings: Settings) -> tuple[str, ...]:
+    """Return the GRANT statements for an account that has no privileges yet."""
+    reads = (f"GRANT SELECT ON {scope} TO {account}" for scope in _tables_to_read(version, settings))
+    return (*_global_grants(version, [{"": f"GRANT USAGE ON *.* TO {account}"}], settings), *reads)
+
+
+def _global_grants(version: str, grants: Sequence[Row], settings: Settings) -> list[str]:
+    missing = missing_privileges(version, grants)
+    statements = [missing.statement] if missing else []
+    if names := _rebuild_privileges(version, grants, settings):
+        statements.append(f"GRANT {', '.join(names)} ON *.* TO {account_of(grants)}")
+    return statements
 
 
 async def _select(connection: Connection, query: str) -> list[Row] | None:

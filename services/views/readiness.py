@@ -77,7 +77,7 @@ def _shared_host_notes(outlook: Outlook) -> Iterator[str]:
         )
 
 
-def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
+def readiness_notes(outlook: Outlook, topology: Topology, *, queries_account: bool) -> list[str]:
     """Return notes on limitations that do not affect whether a failover succeeds."""
     rehearsal = outlook.supposed.rehearsal
     delays = [item.why.text for item in outlook.hindrances if item.effect is Effect.DELAYS]
@@ -93,7 +93,7 @@ def readiness_notes(outlook: Outlook, topology: Topology) -> list[str]:
         *caveats,
         *_fitness_notes(outlook, replicas),
         *_policy_notes(outlook, replicas),
-        *_replication_account_notes(replicas),
+        *(() if queries_account else _replication_account_notes(replicas)),
         *_reader_notes(outlook.supposed.cluster, topology),
     ]
 

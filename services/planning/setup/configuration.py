@@ -17,18 +17,20 @@ from services.planning.credentials import (
     table_statements,
 )
 from services.planning.setup import costs
-from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
+from services.planning.setup.model import Action, Need, ServerSetup, SetupGoal, SetupStep
 
 __all__ = [
+    "REBUILD_SCRIPT",
     "can_acknowledge",
     "configuration_steps",
     "credentials_steps",
     "has_no_spare",
+    "keys_of",
     "missing_keys",
     "rebuild_script_steps",
 ]
 
-_REBUILD_SCRIPT = "/usr/local/bin/mariadb-rebuild"
+REBUILD_SCRIPT = "/usr/local/bin/mariadb-rebuild"
 _RELOAD = "and reload a running node"
 
 
@@ -63,7 +65,7 @@ def missing_keys(master: Instance, replicas: Sequence[Instance], goal: SetupGoal
         can_rebuild = can_clone or can_use_script or goal.has_rebuild_processes
         keys["RejoinPolicy"] = "rebuild" if can_rebuild else "auto"
     if can_use_script and keys.get("RejoinPolicy", goal.rejoin_policy) == "rebuild":
-        keys["RebuildProcesses"] = (_REBUILD_SCRIPT,)
+        keys["RebuildProcesses"] = (REBUILD_SCRIPT,)
     if "RejoinPolicy" in keys:  # not to an operator who has chosen a policy, as it needs powerful grants
         keys["RejoinByRewind"] = True
     if "RecoveryPeriodBlockMinutes" not in goal.given_keys:
@@ -95,9 +97,12 @@ def credentials_steps(
         insert = row_statement(replica.instance for replica in replicas)
         text = "run this with the replication account's password in place of PASSWORD"
         lines = tuple(f"{statement};" for statement in master.unlocked([insert]))
-        yield SetupStep(Action.MANUAL, text, (master.instance.key,), lines)
+        yield SetupStep(Action.MANUAL, text, (master.instance.key,), lines, need=Need.REPLICATION_PASSWORD)
     if name in keys:
-        text = f"once every cluster has the table {CREDENTIALS_TABLE}, add to the configuration, {_RELOAD}"
+        text = (
+            f"add to the configuration once every cluster has the table {CREDENTIALS_TABLE}, or else to this "
+            f"cluster's ClusterSettings, {_RELOAD}"
+        )
         yield SetupStep(Action.CONFIGURATION, text, lines=_json_lines({name: keys[name]}))
 
 
@@ -107,11 +112,17 @@ def rebuild_script_steps(keys: Mapping[str, Any], servers: Sequence[ServerSetup]
             "install the rebuild script on each orchestray host; it needs ssh as root to the servers, and "
             "mariadb-backup on them (docs/operate/rebuild.md)"
         )
-        lines = (f"orchestray template mariadb-rebuild >{_REBUILD_SCRIPT}", f"chmod 755 {_REBUILD_SCRIPT}")
-        yield SetupStep(Action.MANUAL, text, lines=lines)
+        lines = (f"orchestray template mariadb-rebuild >{REBUILD_SCRIPT}", f"chmod 755 {REBUILD_SCRIPT}")
+        yield SetupStep(Action.MANUAL, text, lines=lines, need=Need.PERSON_LATER)
         names = shlex.join(str(server.instance.key) for server in servers)
         text = "test the script's access on each orchestray host, as the service's user; this changes nothing"
-        yield SetupStep(Action.MANUAL, text, lines=(f"sudo -u orchestray {_REBUILD_SCRIPT} --check {names}",))
+        test = f"sudo -u orchestray {REBUILD_SCRIPT} --check {names}"
+        yield SetupStep(Action.MANUAL, text, lines=(test,), need=Need.PERSON_LATER)
+
+
+def keys_of(step: SetupStep) -> dict[str, Any]:
+    """Return the keys that a step adds to the configuration."""
+    return json.loads(f"{{{''.join(step.lines)}}}") if step.action is Action.CONFIGURATION else {}
 
 
 def _json_lines(keys: Mapping[str, Any]) -> tuple[str, ...]:

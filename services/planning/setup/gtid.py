@@ -9,7 +9,7 @@ from services.model.instance import Instance
 from services.model.rejoin_state import needs_purged_logs
 from services.planning.compatibility import uses_gtid
 from services.planning.setup import costs
-from services.planning.setup.model import Action, ServerSetup, SetupStep
+from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 
 __all__ = ["gtid_steps"]
 
@@ -37,7 +37,7 @@ def _consistency_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> 
         text = "log the statements that GTIDs do not allow"
         yield from master.sql(text, master.changes({name: "WARN"}), costs.GTID_WARNINGS)
         text = "let the usual workload run, and correct every statement that the error log warns about"
-        yield SetupStep(Action.MANUAL, text, (master.instance.key,))
+        yield SetupStep(Action.MANUAL, text, (master.instance.key,), need=Need.GTID_WORKLOAD)
         yield from master.sql("refuse such statements", master.changes({name: "ON"}), costs.GTID_CONSISTENCY)
         yield from (replica.await_replication() for replica in replicas)
     for replica in replicas:
@@ -54,7 +54,9 @@ def _mode_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterato
             yield from (replica.await_replication() for replica in replicas)
         for server in behind:
             text = "raise gtid_mode, also on any replica that is not listed here"
-            yield from server.sql(text, [server.set_sql("gtid_mode", mode)], costs.GTID_MODE)
+            yield from server.sql(
+                text, [server.set_sql("gtid_mode", mode)], costs.GTID_MODE, Need.ALL_REPLICAS
+            )
 
 
 def _lacks_history(replica: Instance, master: Instance) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum
+from enum import Enum, auto
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -12,7 +12,7 @@ from services.model.memory_tables import MemoryTables
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 from services.model.versions import Version
 
-__all__ = ["Action", "ServerSetup", "SetupGoal", "SetupStep", "merge_steps"]
+__all__ = ["Action", "Need", "ServerSetup", "SetupGoal", "SetupStep", "merge_steps"]
 
 _RESET = "remove persisted values, which override the option file"
 
@@ -28,6 +28,22 @@ class Action(str, Enum):
     MANUAL = "manual"
 
 
+class Need(Enum):
+    """What ``orchestray setup`` must know or do for a step, beyond its action."""
+
+    NOTHING = auto()
+    NO_REPLICA_WRITES = auto()
+    GTID_WORKLOAD = auto()
+    ALL_REPLICAS = auto()  # the step would stop a replica that the survey has missed
+    ACCOUNT_PASSWORD = auto()
+    REPLICATION_PASSWORD = auto()
+    OPTION_FILE = auto()  # the step is right only once the server's option file has been changed
+    APPLIED_RELAY_LOG = auto()
+    RELOAD = auto()  # a running node must have the keys before the next step
+    RESTARTS = auto()  # it keeps commits flowing through the restarts, so the same person must run it
+    PERSON_LATER = auto()  # a manual step on which no other step depends
+
+
 @dataclass(frozen=True, slots=True)
 class SetupStep:
     """One action, carried out on each of ``servers`` in turn."""
@@ -40,6 +56,7 @@ class SetupStep:
     cost: str = ""
     is_optional: bool = False
     """Whether it is a precaution, which fixes no problem."""
+    need: Need = Need.NOTHING
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,9 +180,11 @@ class ServerSetup:
             return list(statements)
         return [f"STOP {self.replica_word}", *statements, f"START {self.replica_word}"]
 
-    def sql(self, text: str, statements: Sequence[str], cost: str = "") -> list[SetupStep]:
+    def sql(
+        self, text: str, statements: Sequence[str], cost: str = "", need: Need = Need.NOTHING
+    ) -> list[SetupStep]:
         """Return a step that runs the statements, or no step if there are none."""
-        step = SetupStep(Action.SQL, text, (self.instance.key,), tuple(statements), cost=cost)
+        step = SetupStep(Action.SQL, text, (self.instance.key,), tuple(statements), cost=cost, need=need)
         return [step] if statements else []
 
     def options(self, text: str, values: Mapping[str, str], cost: str = "") -> list[SetupStep]:
@@ -173,7 +192,7 @@ class ServerSetup:
         lines = (f"{name} = {value}" for name, value in values.items())
         return [
             SetupStep(Action.OPTIONS, text, (self.instance.key,), ("[mysqld]", *lines), cost=cost),
-            *self.sql(_RESET, self.reset_persisted(values)),
+            *self.sql(_RESET, self.reset_persisted(values), need=Need.OPTION_FILE),
         ]
 
     def without_options(self, names: Sequence[str]) -> list[SetupStep]:
@@ -181,7 +200,7 @@ class ServerSetup:
         text = "delete any line that sets these options from the option file, without a restart"
         resets = [f"RESET PERSIST IF EXISTS {name}" for name in names if name in self.persisted]
         step = SetupStep(Action.REMOVE_OPTIONS, text, (self.instance.key,), tuple(names))
-        return [step, *self.sql(_RESET, resets)] if names else []
+        return [step, *self.sql(_RESET, resets, need=Need.OPTION_FILE)] if names else []
 
     def await_status(self, name: str, expected: str) -> SetupStep:
         query = f"SHOW GLOBAL STATUS LIKE '{name.capitalize()}'"

@@ -10,6 +10,7 @@ A new ``DurabilityPolicy`` is added after the restarts, so that a running node d
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from services.model.instance import Instance
 from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
@@ -26,7 +27,7 @@ from services.planning.setup.configuration import (
     rebuild_script_steps,
 )
 from services.planning.setup.gtid import gtid_steps
-from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep, merge_steps
+from services.planning.setup.model import Action, Need, ServerSetup, SetupGoal, SetupStep, merge_steps
 from services.planning.setup.precautions import precaution_steps
 
 __all__ = ["grant_steps", "plan_setup", "why_no_plan", "why_policy_would_block"]
@@ -136,7 +137,8 @@ class _Planner:
         """Come first, because a policy that is already set starts to block once the plugins are there."""
         if self._goal.is_managed and (value := self._keys.get("OnLastReplicaLost")):
             text = "only one replica can acknowledge, so let the master commit without it when it must"
-            yield from configuration_steps({"OnLastReplicaLost": value}, text)
+            steps = configuration_steps({"OnLastReplicaLost": value}, text)
+            yield from (replace(step, need=Need.RELOAD) for step in steps)
 
     def _other_keys(self) -> Iterator[SetupStep]:
         yield from credentials_steps(self._master, self._replicas, self._goal, self._keys)
@@ -160,7 +162,7 @@ class _Planner:
                 'add a replica, or set a DurabilityPolicy with "OnLastReplicaLost": "continue"; then run '
                 "this check again"
             )
-            yield SetupStep(Action.MANUAL, text)
+            yield SetupStep(Action.MANUAL, text, need=Need.PERSON_LATER)
 
     def _plugins(self) -> Iterator[SetupStep]:
         rebuilds = self._keys.get("RejoinPolicy", self._goal.rejoin_policy) == "rebuild"
@@ -196,7 +198,7 @@ class _Planner:
             if not replica.instance.read_only:
                 text = "make sure that no application writes here, then refuse writes"
                 statement = replica.set_sql(replica.read_only_variable, "ON")
-                yield from replica.sql(text, [statement], costs.READ_ONLY)
+                yield from replica.sql(text, [statement], costs.READ_ONLY, Need.NO_REPLICA_WRITES)
 
     def _binlog_settings(self, server: ServerSetup) -> dict[str, str]:
         """Return the settings that every plan includes, but that alone are no reason for one."""
@@ -272,10 +274,14 @@ class _Planner:
         return wanted | {names.timeout: str(LOSSLESS_TIMEOUT_MS)}
 
     def _restarts_and_semi_sync(self) -> Iterator[SetupStep]:
-        master, is_enabled = self._master, self._master.instance.semi_sync_master_enabled
         for replica in self._ackers:
             if not replica.instance.semi_sync_replica_status:
                 yield from _acknowledge(replica)
+        is_delicate = self._to_restart and self._master.instance.semi_sync_master_enabled
+        yield from (replace(step, need=Need.RESTARTS) if is_delicate else step for step in self._restarts())
+
+    def _restarts(self) -> Iterator[SetupStep]:
+        master, is_enabled = self._master, self._master.instance.semi_sync_master_enabled
         is_suspended = (
             is_enabled
             and any(
@@ -326,7 +332,7 @@ class _Planner:
         yield from master.options(text, values, costs.BOOTS_READ_ONLY)
         yield from self._removals([master])  # until it starts read-only, semi-sync at boot protects it
         if not self._is_managed and (duties := "; and ".join(self._duties())):
-            yield SetupStep(Action.MANUAL, f"from now on, {duties}")
+            yield SetupStep(Action.MANUAL, f"from now on, {duties}", need=Need.PERSON_LATER)
 
     def _duties(self) -> Iterator[str]:
         """Describe what a DBA has to do from now on, and a policy would do instead."""
@@ -350,7 +356,9 @@ class _Planner:
             names += [server.read_only_variable] if server.boots_writable else []
             names += [server.replica_names.replica_enabled] if truncates_by_semi_sync(server) else []
         text = "tell the next check that the option file has changed; no value changes"
-        return server.sql(text, [server.confirm_sql(name) for name in dict.fromkeys(names)])
+        return server.sql(
+            text, [server.confirm_sql(name) for name in dict.fromkeys(names)], need=Need.OPTION_FILE
+        )
 
 
 def _started_on(server: ServerSetup, name: str) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import replace
 from services.model.receiver_restarts import lacks_stored_login
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.setup import costs
-from services.planning.setup.model import Action, ServerSetup, SetupStep
+from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 
 __all__ = ["precaution_notes", "precaution_steps"]
 
@@ -85,7 +85,13 @@ def _retry_steps(replica: ServerSetup) -> Iterator[SetupStep]:
     if replica.instance.is_mariadb:  # the change needs both threads stopped, and discards the relay log
         yield from replica.sql("stop receiving, so that the relay log can be applied", [stop])
         wait = "check that Gtid_Slave_Pos has reached Gtid_IO_Pos, or repeat this"
-        yield SetupStep(Action.MANUAL, wait, (replica.instance.key,), ("SHOW ALL SLAVES STATUS",))
+        yield SetupStep(
+            Action.MANUAL,
+            wait,
+            (replica.instance.key,),
+            ("SHOW ALL SLAVES STATUS",),
+            need=Need.APPLIED_RELAY_LOG,
+        )
         cost = costs.MARIADB_RETRIES if count is None else costs.RETRIES
         yield from replica.sql(text, [f"STOP {word}", change, f"START {word}"], cost)
     else:  # the relay log is kept while the SQL thread runs

@@ -2,11 +2,11 @@
 
 import json
 import re
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 
 import pytest
 
-from services.sandbox.topology import TopologySpec
+from tests.integration.api.bare_clusters import ordinary_cluster
 from tests.integration.api.check_command import (
     add_options,
     check,
@@ -15,23 +15,11 @@ from tests.integration.api.check_command import (
     with_password,
 )
 from tests.support.changes.dba_actions import is_writable, rows_of, run_command, stays_read_only, take_over
-from tests.support.changes.healing import SelfHealingCluster, copy_hook
-from tests.support.mysql.servers import Stage
+from tests.support.changes.healing import copy_hook
 
 pytestmark = pytest.mark.long
 UNMANAGED = {"DurabilityPolicy": "unmanaged", "RejoinPolicy": "none", "RebuildProcesses": []}
 SEMI_SYNC_SWITCH = re.compile(r"rpl.semi.sync.[a-z]+.enabled")
-
-
-@contextmanager
-def ordinary_cluster(server_binary, replicas, **spec):
-    """Start asynchronous GTID replication, with a master that starts writable."""
-    stage = Stage(server_binary)
-    with ExitStack() as cleanup:
-        cleanup.callback(stage.clear)
-        cluster = SelfHealingCluster(stage.topology(TopologySpec(replicas=replicas, **spec)), cleanup)
-        cluster.synchronise()
-        yield cluster
 
 
 def check_report(cluster, settings, folder, *options):

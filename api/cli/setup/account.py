@@ -1,0 +1,147 @@
+"""Plans the node's account on the servers, and the row with the replication password."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from dataclasses import replace
+
+from api.cli.setup.administrator import LOGIN_KEYS, Administrator
+from api.cli.setup.config_file import ConfigFile
+from api.cli.setup.discovery import FoundCluster
+from api.cli.setup.terminal import SetupError
+from services.config import Settings
+from services.inspection.setup_survey import all_grants, read_setup
+from services.model.instance import Instance
+from services.mysql.connection import Connection
+from services.mysql.dialect import dialect_for
+from services.mysql.errors import MySQLError, StatementError
+from services.mysql.literals import quoted_text
+from services.planning.credentials import CREDENTIALS_TABLE
+from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
+from services.policies.logins import login
+
+__all__ = ["NodeAccount", "ReplicationAccount"]
+
+_SECONDS = 10.0
+_HASHES_REFUSED = 1290  # by strict_password_validation
+_NATIVE = "mysql_native_password"
+
+
+class NodeAccount:
+    """The account of the configuration. Raises SetupError if it exists with another password."""
+
+    def __init__(self, found: FoundCluster, admin: Administrator, config: ConfigFile) -> None:
+        settings, self._master, self._admin = config.loaded().settings, found.master, admin
+        self._settings = settings
+        self._login = login(settings).account_for(found.master.key)
+        query = f"SELECT Host AS host FROM mysql.user WHERE User = {quoted_text(self._login.user)}"  # noqa: S608
+        hosts = {one.key: {row["host"] for row in admin.read(one.key, query)} for one in found.servers}
+        host = "%"
+        for server in sorted(found.servers, key=lambda server: server is not found.master):
+            if hosts[server.key]:
+                matched = self._log_in(server, settings, config)
+                host = matched if server is found.master else host
+        self._having = {key for key in hosts if host in hosts[key]}
+        self._is_everywhere = len(self._having) == len(hosts)
+        self.name = f"{quoted_text(self._login.user)}@{quoted_text(host)}"
+        self.has_replication_row = False
+        if not (self._is_everywhere or self._login.password):
+            raise SetupError(
+                f"{self.name} would have no password: set MySQLTopologyPassword in {config.path}"
+            )
+
+    def _log_in(self, server: Instance, settings: Settings, config: ConfigFile) -> str:
+        """Return the host part of the account that the server has matched."""
+
+        async def current_user() -> str:
+            async with await Connection.open(server.key, login(settings), timeout=_SECONDS) as connection:
+                return str(
+                    (await connection.query("SELECT CURRENT_USER() AS me", timeout=_SECONDS))[0][0]["me"]
+                )
+
+        try:
+            return asyncio.run(current_user()).rpartition("@")[2]
+        except MySQLError as error:
+            fix = f"correct the account, or its password in {config.path} or {config.secrets_path}"
+            if config.new_secrets:
+                fix = (
+                    f"write it to {config.secrets_path} as {config.new_secrets[0]}=…, or choose another "
+                    "user with --account"
+                )
+            raise SetupError(
+                f"the user {self._login.user} exists on {server.key}, but cannot log in ({error.text}). "
+                f"setup never changes a password: {fix}"
+            ) from None
+
+    def with_administrator(self, settings: Settings) -> Settings:
+        return self._admin.acting_in(settings)
+
+    async def read(self, server: Instance, settings: Settings) -> ServerSetup | None:
+        """Read a server with the administrator's ``settings``, and add what this account lacks."""
+        if (seen := await read_setup(server, settings)) is None:
+            return None
+        self.has_replication_row |= server is self._master and seen.has_credentials_row
+        own_settings = replace(settings, **{name: getattr(self._settings, name) for name in LOGIN_KEYS})
+        own = await read_setup(server, own_settings) if server.key in self._having else None
+        return replace(
+            seen,
+            account=self.name,
+            grants=own.grants if own else all_grants(server.version, self.name, settings),
+            has_credentials_row=own is not None and own.has_credentials_row,
+        )
+
+    def steps(self) -> list[SetupStep]:
+        """A GRANT would stop a replica that lacks the account, so it is created there too."""
+        text = "create the node's account, with the saved password"
+        line = f"CREATE USER IF NOT EXISTS {self.name} IDENTIFIED BY '…' PASSWORD EXPIRE NEVER"
+        step = SetupStep(Action.SQL, text, (self._master.key,), (line,), need=Need.ACCOUNT_PASSWORD)
+        return [] if self._is_everywhere else [step]
+
+    def create(self) -> None:
+        def identify(by: str) -> None:
+            statement = f"CREATE USER IF NOT EXISTS {self.name} IDENTIFIED BY {by} PASSWORD EXPIRE NEVER"
+            self._admin.run(self._master.key, [statement], has_secret=True)
+
+        if self._master.is_mariadb:  # it logs the statement as it is
+            try:
+                return identify(f"PASSWORD '{_native_hash(self._login.password)}'")
+            except StatementError as error:
+                if error.errno != _HASHES_REFUSED:
+                    raise
+        return identify(quoted_text(self._login.password))
+
+
+class ReplicationAccount:
+    def __init__(self, found: FoundCluster, admin: Administrator) -> None:
+        self._master, self._admin = found.master, admin
+        self._replica = min(
+            (one for one in found.servers if one.is_replica), key=lambda one: one.replication_depth
+        )
+        self.user = self._replica.replication_user
+
+    def stored_password(self) -> str:
+        """Return "" unless a replica reveals it."""
+        query = dialect_for(self._replica.version).stored_credentials_query
+        rows = self._admin.read(self._replica.key, query) if query else []
+        return str(rows[0]["password"] or "") if rows else ""
+
+    def is_wrong(self, password: str) -> bool:
+        """Compare hashes where that is possible, because a failed login could lock the account."""
+        rows = self._admin.read(
+            self._master.key,
+            "SELECT plugin AS plugin, authentication_string AS hash FROM mysql.user "  # noqa: S608
+            f"WHERE User = {quoted_text(self.user)}",
+        )
+        hashes = [row["hash"] for row in rows]
+        is_known = bool(rows) and all(row["plugin"] == _NATIVE for row in rows)
+        return is_known and (_native_hash(password) if password else "") not in hashes
+
+    def store(self, password: str) -> None:
+        values = f"{quoted_text(self.user)}, CONVERT(X'{password.encode().hex()}' USING utf8mb4)"
+        statement = f"REPLACE INTO {CREDENTIALS_TABLE} VALUES ({values})"  # noqa: S608
+        self._admin.run(self._master.key, [statement], has_secret=True)
+
+
+def _native_hash(password: str) -> str:
+    return "*" + hashlib.sha1(hashlib.sha1(password.encode()).digest()).hexdigest().upper()  # noqa: S324

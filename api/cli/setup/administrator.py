@@ -1,0 +1,111 @@
+"""The administrator's login, and the hosts that may receive it. It is never stored."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+
+from api.cli.setup.options import Options
+from api.cli.setup.terminal import SetupError, ask, ask_secret, has_terminal, say
+from services.config import FrozenMap, Secret, Settings
+from services.config.credentials import read_credentials
+from services.model.addresses import is_allowed
+from services.model.instance import CheckOutcome
+from services.model.keys import InstanceKey
+from services.mysql.connection import Connection, Row
+from services.mysql.errors import ConnectError, secret_statement
+from services.mysql.login import TlsFiles
+from services.policies.logins import login
+
+__all__ = ["LOGIN_KEYS", "Administrator", "addresses_of"]
+
+LOGIN_KEYS = tuple(
+    f"MySQLTopology{name}"
+    for name in ("User", "Password", "SecondPassword", "CredentialsByHost", "AllowedNetworks")
+)
+_CONNECT_SECONDS = 10.0
+_STATEMENT_SECONDS = 120.0
+_SESSION = "SET SESSION lock_wait_timeout = 5"
+"""A statement that waits for a lock can hold up the statements behind it."""
+_NO_LOG = "SET SESSION sql_log_off = 1"
+
+
+class Administrator:
+    def __init__(self, options: Options, settings: Settings) -> None:
+        self.user, self._password = _read_login(options)
+        self._settings = settings
+        self._networks = list(settings.MySQLTopologyAllowedNetworks)
+
+    def trust(self, addresses: Iterable[str]) -> None:
+        self._networks += addresses
+
+    def trusts(self, addresses: Iterable[str]) -> bool:
+        return any(is_allowed(address, tuple(self._networks)) for address in addresses)
+
+    def acting_in(self, settings: Settings) -> Settings:
+        """Return the settings with this login. Every connection then checks its address."""
+        assert self._networks  # an empty list would allow every address
+        values: tuple[Any, ...] = self.user, self._password, Secret(), FrozenMap({}), tuple(self._networks)
+        return replace(settings, **dict(zip(LOGIN_KEYS, values, strict=True)))
+
+    def read(self, key: InstanceKey, query: str) -> list[Row]:
+        """Raises MySQLError."""
+        return asyncio.run(self._query(key, query))[-1]
+
+    def run(self, key: InstanceKey, statements: Iterable[str], *, has_secret: bool = False) -> None:
+        """Send the statements together, so that the server completes them even if this process dies."""
+        if has_secret:
+            with secret_statement():
+                asyncio.run(self._query(key, "; ".join(statements), _NO_LOG))
+        else:
+            asyncio.run(self._query(key, "; ".join(statements)))
+
+    async def _query(self, key: InstanceKey, sql: str, *preparations: str) -> list[list[Row]]:
+        async with await self._connect(key, prefers_tls=bool(preparations)) as connection:
+            await connection.query("; ".join((_SESSION, *preparations)), timeout=_CONNECT_SECONDS)
+            return await connection.query(sql, timeout=_STATEMENT_SECONDS)
+
+    async def _connect(self, key: InstanceKey, *, prefers_tls: bool) -> Connection:
+        usual = login(self.acting_in(self._settings))
+        if prefers_tls and not usual.tls_always:
+            with suppress(ConnectError):  # the node would not use TLS there either
+                encrypted = replace(usual, tls=usual.tls or TlsFiles(), tls_always=True)
+                return await Connection.open(key, encrypted, timeout=_CONNECT_SECONDS)
+        try:
+            return await Connection.open(key, usual, timeout=_CONNECT_SECONDS)
+        except ConnectError as error:
+            if error.outcome is CheckOutcome.DENIED:
+                raise SetupError(
+                    f"{key} refuses the administrator's login: {error.text}. It needs an account with all "
+                    "privileges and GRANT OPTION that may log in from this host, which root often may not "
+                    "(docs/start/setup.md)"
+                ) from None
+            raise
+
+
+def addresses_of(key: InstanceKey) -> list[str]:
+    """Return no addresses if the name does not resolve."""
+    try:
+        found = socket.getaddrinfo(key.hostname, key.port, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError):
+        return []
+    return list(dict.fromkeys(str(address[4][0]) for address in found))
+
+
+def _read_login(options: Options) -> tuple[str, Secret]:
+    if options.admin_file is not None:
+        read = read_credentials(options.admin_file)
+        for warning in read.warnings:
+            say(f"warning: {warning}")
+        return read.user or "root", Secret(read.password or "")
+    if not has_terminal():
+        raise SetupError(
+            "there is no terminal to ask for an administrator's login: pass --admin-file FILE, with user "
+            "and password under [client]"
+        )
+    user = ask("Administrator's user on the servers [root]:") or "root"
+    return user, Secret(ask_secret(f"Password of {user} (it is not stored):"))

@@ -1,0 +1,80 @@
+"""Carries out the steps that need no person. If it ends early, it restarts what it has stopped."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+
+from api.cli.setup.account import ReplicationAccount
+from api.cli.setup.administrator import Administrator
+from api.cli.setup.config_file import ConfigFile
+from api.cli.setup.planning import Proposal
+from api.cli.setup.terminal import SetupError, say
+from api.cli.setup.waits import Waits
+from services.model.keys import InstanceKey
+from services.mysql.errors import MySQLError
+from services.planning.setup.configuration import keys_of
+from services.planning.setup.model import Action, Need, SetupStep
+from services.planning.setup.unattended import is_change, reversals
+
+__all__ = ["Job"]
+
+_SPREAD_SECONDS = 30.0
+
+
+class Job:
+    def __init__(self, proposal: Proposal, admin: Administrator, config: ConfigFile) -> None:
+        self._proposal, self._admin, self._config = proposal, admin, config
+        self._waits = Waits(admin, proposal.found.servers)
+        self._owed: dict[InstanceKey, list[str]] = {}
+
+    def run(self, installed: Collection[InstanceKey]) -> None:
+        """``installed`` has the servers that already have their option files."""
+        try:
+            for step in self._proposal.steps[: self._proposal.count]:
+                if is_change(step, installed):
+                    self._change(step)
+                else:
+                    self._wait(step)
+        finally:
+            self._restore()
+        waits = Waits(self._admin, self._proposal.found.servers, _SPREAD_SECONDS)
+        with suppress(SetupError):  # the next survey reports a replica that lacks the account
+            for server in self._proposal.found.servers:
+                if server.is_replica and not server.sql_delay_seconds:
+                    waits.for_replication(server.key)
+
+    def _change(self, step: SetupStep) -> None:
+        if step.action is Action.CONFIGURATION:
+            self._config.add_for_cluster(self._proposal.alias, keys_of(step))
+            self._config.save()
+            say(f"{self._config.path}: added {', '.join(keys_of(step))}")
+            return
+        (key,) = step.servers
+        if step.need is Need.REPLICATION_PASSWORD:
+            say(f"{key}: store the replication password")
+            ReplicationAccount(self._proposal.found, self._admin).store(self._proposal.replication_password)
+            return
+        say(f"{key}: {step.text}")
+        if step.need is Need.ACCOUNT_PASSWORD:
+            self._proposal.account.create()
+            return
+        self._owed[key] = [*reversals(step.lines), *self._owed.get(key, ())]
+        self._admin.run(key, step.lines)
+        self._owed[key] = [owed for owed in self._owed[key] if not any(map(owed.startswith, step.lines))]
+
+    def _wait(self, step: SetupStep) -> None:
+        if step.action is Action.AWAIT_REPLICATION:
+            self._waits.for_replication(step.servers[0])
+        elif step.action is Action.AWAIT_VALUE:
+            self._waits.for_value(step.servers[0], step.lines[0], step.expected)
+        elif step.need is Need.APPLIED_RELAY_LOG:
+            self._waits.for_relay_log(step.servers[0])
+
+    def _restore(self) -> None:
+        for key, statements in self._owed.items():
+            for statement in statements:
+                try:
+                    self._admin.run(key, [statement])
+                except (MySQLError, SetupError) as error:
+                    say(f"warning: run `{statement}` on {key}, because setup could not: {error}")

@@ -1,0 +1,113 @@
+"""Chooses the keys that let this node monitor and recover a cluster, and answer HAProxy."""
+
+from __future__ import annotations
+
+import http.client
+import re
+import socket
+from collections.abc import Iterable
+from typing import Any
+from urllib.parse import quote
+
+from api.cli.own_node import LocalNodeClient
+from api.cli.setup.config_file import ConfigFile
+from api.cli.setup.discovery import FoundCluster
+from api.cli.setup.options import Options
+from api.cli.setup.terminal import SetupError
+from services.config import Settings, cluster_matches, parse_listen_address, settings_for
+from services.model.addresses import is_loopback
+from services.model.instance import Instance
+
+__all__ = ["add_cluster", "add_names", "add_node", "choose_alias", "is_agent_listening", "is_node_running"]
+
+_FIRST_ALIAS = "main"
+_NODE_SECONDS = 5.0
+_NO_NODE = (OSError, ValueError, http.client.HTTPException)
+
+
+def add_node(config: ConfigFile, options: Options) -> None:
+    if not config.existed:
+        config.add("ListenAddress", ":3000" if options.proxy else "127.0.0.1:3000")
+    if not config.has("MySQLTopologyCredentialsConfigFile"):
+        config.add("MySQLTopologyUser", options.account)
+        if not config.has("MySQLTopologyPassword"):
+            config.add_password("MySQLTopologyPassword", "ORCHESTRAY_PASSWORD")
+    if options.proxy and not config.existed:
+        config.add("AuthenticationMethod", "basic")
+        config.add("HTTPAuthUser", "dba")
+        config.add_password("HTTPAuthPassword", "ORCHESTRAY_API_PASSWORD")
+
+
+def is_node_running(config: ConfigFile) -> bool:
+    try:
+        return config.existed and bool(_get(config.loaded().settings, "health/live"))
+    except _NO_NODE:
+        return False
+
+
+def is_agent_listening(settings: Settings) -> bool:
+    host, port = parse_listen_address(settings.HAProxyAgentAddress)
+    try:
+        socket.create_connection((host or "127.0.0.1", port), _NODE_SECONDS).close()
+    except OSError:
+        return False
+    return True
+
+
+def choose_alias(found: FoundCluster, config: ConfigFile, options: Options) -> str:
+    settings = config.loaded().settings
+    current = (config.existed and _alias_at_node(found, settings)) or found.alias
+    if current and options.alias not in ("", current):
+        raise SetupError(f"the cluster of {found.master.key} has the alias {current}: omit --alias")
+    alias = current or options.alias or _FIRST_ALIAS
+    if not current and alias in settings.ClusterNameToAlias.values():
+        raise SetupError(f"another cluster has the alias {alias}: choose one for this cluster with --alias")
+    return alias
+
+
+def add_cluster(config: ConfigFile, found: FoundCluster, alias: str, options: Options) -> None:
+    settings, name = config.loaded().settings, found.cluster.name
+    names = {str(key) for server in found.servers for key in (server.key, *server.also_known_as)}
+    seeds = {
+        seed if ":" in seed else f"{seed}:{settings.DefaultInstancePort}" for seed in settings.DiscoverySeeds
+    }
+    if names.isdisjoint(seeds):
+        config.add_items("DiscoverySeeds", (str(server.key) for server in found.servers))
+    if found.alias != alias:
+        add_names(config, found.servers, alias)
+    if not cluster_matches(settings.RecoverMasterClusterFilters, name, alias):
+        config.add_items("RecoverMasterClusterFilters", [f"alias={alias}"])
+    if not (options.no_haproxy or settings_for(settings, name, alias).ProxySQLAdminAddress):
+        _add_agent(config, options, settings)
+
+
+def add_names(config: ConfigFile, servers: Iterable[Instance], alias: str) -> None:
+    """A cluster is named after its master, which can be any of its servers when a node first sees it."""
+    config.add_entries("ClusterNameToAlias", {f"^{re.escape(str(one.key))}$": alias for one in servers})
+
+
+def _add_agent(config: ConfigFile, options: Options, settings: Settings) -> None:
+    is_local = bool(settings.ListenSocket) or is_loopback(settings.listen_endpoint[0])
+    if options.proxy and is_local:
+        raise SetupError(
+            f"an HAProxy on another host needs the API, but {config.path} keeps that on this host: set "
+            '"ListenAddress": ":3000" with authentication, and any HAProxyAgentAddress to ":3307" '
+            "(docs/deploy/routing.md)"
+        )
+    if options.proxy and (settings.HAProxyAgentAllowedNetworks or not config.has("HAProxyAgentAddress")):
+        config.add_items("HAProxyAgentAllowedNetworks", options.proxy)
+    config.add("HAProxyAgentAddress", ":3307" if options.proxy or settings.RaftEnabled else "127.0.0.1:3307")
+
+
+def _alias_at_node(found: FoundCluster, settings: Settings) -> str:
+    """An alias that was set by a command is only in the store, and overrides the configuration."""
+    key = found.master.key
+    try:
+        known = _get(settings, f"api/cluster-info/{quote(str(key), safe='')}")
+        return "" if known["ClusterAlias"] == known["ClusterName"] else str(known["ClusterAlias"])
+    except (*_NO_NODE, KeyError, TypeError):
+        return ""
+
+
+def _get(settings: Settings, path: str) -> Any:
+    return LocalNodeClient(settings).get(path, _NODE_SECONDS)

@@ -1,0 +1,93 @@
+"""The command line of ``orchestray setup``."""
+
+from __future__ import annotations
+
+import argparse
+import ipaddress
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+__all__ = ["PACKAGED_CONFIG", "Options", "parse"]
+
+PACKAGED_CONFIG = Path("/etc/orchestray/orchestray.conf.json")
+
+
+@dataclass(slots=True)
+class Options:
+    """The person's choices. An answer at the terminal fills in its flag."""
+
+    hosts: list[str]
+    alias: str
+    config: Path
+    admin_file: Path | None
+    account: str
+    not_a_server: list[str]
+    proxy: list[str]
+    no_haproxy: bool
+    manual_semi_sync: bool
+    dry_run: bool
+    yes: bool
+    on_last_replica_lost: str
+    replication_password_file: Path | None
+    no_replica_writes: bool
+    gtid_workload_tested: bool
+    options_installed: bool
+
+
+def parse(words: Sequence[str]) -> Options:
+    parser = argparse.ArgumentParser(
+        prog="orchestray setup",
+        description="Prepare a cluster for lossless failovers, and configure this node. The master is never "
+        "restarted. Run it again to continue.",
+        epilog="Example: orchestray setup db1.example.com --alias shop. It exits with 3 if it has stopped "
+        "for a step of yours, and with 1 if it refuses or fails.",
+    )
+    add = parser.add_argument
+    add("hosts", nargs="+", metavar="HOST[:PORT]", help="a server; name the others too to confirm them")
+    add("--alias", type=_name, default="", help="the cluster's lasting name (default: main)")
+    add("--config", type=Path, default=PACKAGED_CONFIG, metavar="FILE", help="default: %(default)s")
+    add("--admin-file", type=Path, metavar="FILE", help="option file with an administrator's login")
+    add("--account", type=_name, default="orchestray", metavar="USER", help="the node's user on the servers")
+    add("--not-a-server", action="append", default=[], metavar="HOST", help="a reader that is no replica")
+    routing = parser.add_mutually_exclusive_group().add_argument
+    routing(
+        "--proxy",
+        action="append",
+        default=[],
+        type=_network,
+        metavar="NETWORK",
+        help="address or network of an HAProxy that does not run on this host; the API then gets a password",
+    )
+    routing("--no-haproxy", action="store_true", help="prepare nothing for HAProxy")
+    add("--manual-semi-sync", action="store_true", help="as for `orchestray check`")
+    add("--options-installed", action="store_true", help="the servers have the option files of the last run")
+    add("--dry-run", action="store_true", help="print the plan, and change nothing")
+    add("--yes", action="store_true", help="accept the plan; this answers no question")
+    answer = parser.add_argument_group("answers to its questions").add_argument
+    answer(
+        "--on-last-replica-lost",
+        choices=("continue", "block"),
+        default="",
+        help="whether a pair's master goes on committing without its replica",
+    )
+    answer(
+        "--replication-password-file", type=Path, metavar="FILE", help="has that password as its only line"
+    )
+    answer("--no-replica-writes", action="store_true", help="no application writes to a replica")
+    answer("--gtid-workload-tested", action="store_true", help="no statement of the workload violates GTIDs")
+    return Options(**vars(parser.parse_intermixed_args(words)))
+
+
+def _name(text: str) -> str:
+    if text and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,31}", text):
+        raise argparse.ArgumentTypeError("use at most 32 letters, digits, dots, dashes and underscores")
+    return text
+
+
+def _network(text: str) -> str:
+    try:
+        return str(ipaddress.ip_network(text, strict=False))
+    except ValueError:
+        raise argparse.ArgumentTypeError("write an address or a network, such as 10.0.1.0/24") from None

@@ -1,0 +1,179 @@
+"""Surveys the cluster, gets ``check``'s plan for it, and asks what that plan cannot know."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from api.cli.setup.account import NodeAccount, ReplicationAccount
+from api.cli.setup.administrator import Administrator
+from api.cli.setup.config_file import ConfigFile
+from api.cli.setup.discovery import FoundCluster
+from api.cli.setup.options import Options
+from api.cli.setup.terminal import SetupError, ask, ask_secret, confirm, has_terminal, say
+from services.config import settings_for
+from services.config.files import read_text
+from services.inspection.setup_survey import SetupPlan, read_setup_plan
+from services.model.plurals import name_list
+from services.planning.setup import costs
+from services.planning.setup.model import Need, SetupStep
+from services.planning.setup.unattended import count_runnable, split_by_server
+
+__all__ = ["Proposal", "propose"]
+
+_BY_HAND = "`orchestray check` says what can be done by hand"
+
+
+@dataclass(slots=True)
+class Proposal:
+    found: FoundCluster
+    alias: str
+    account: NodeAccount
+    plan: SetupPlan
+    steps: list[SetupStep]
+    """The plan's steps, with one server each."""
+    count: int = 0
+    """The number of steps that need no person."""
+    replication_password: str = field(default="", repr=False)
+    unanswered: list[str] = field(default_factory=list)
+    """The flags for the questions that could not be asked."""
+
+
+def propose(
+    found: FoundCluster,
+    alias: str,
+    admin: Administrator,
+    config: ConfigFile,
+    options: Options,
+    *,
+    has_node: bool,
+) -> Proposal:
+    _refuse_uncovered(found)
+    account, unanswered = NodeAccount(found, admin, config), list[str]()
+    may_ask = has_terminal() and not options.dry_run
+    plan = _read_plan(found, alias, account, config, options)
+    if plan.adds_continue:
+        while may_ask and options.on_last_replica_lost not in ("continue", "block"):
+            options.on_last_replica_lost = _ask_for_pair()
+        if not options.on_last_replica_lost:
+            unanswered.append("--on-last-replica-lost continue|block, since only one replica can acknowledge")
+        elif options.on_last_replica_lost == "block" or all(
+            step.need is not Need.RELOAD for step in plan.steps
+        ):
+            config.add_for_cluster(alias, {"OnLastReplicaLost": options.on_last_replica_lost})
+            plan = _read_plan(found, alias, account, config, options)
+    steps = [
+        step
+        for step in split_by_server([*account.steps(), *plan.steps])
+        if not (step.need is Need.REPLICATION_PASSWORD and account.has_replication_row)
+    ]
+    _refuse_unseen_replicas(found, steps)
+    if (
+        may_ask
+        and not options.gtid_workload_tested
+        and any(step.need is Need.GTID_WORKLOAD for step in steps)
+    ):
+        options.gtid_workload_tested = _ask_for_workload(plan)
+    count = count_runnable(steps, has_tested_workload=options.gtid_workload_tested, is_node_running=has_node)
+    proposal = Proposal(found, alias, account, plan, steps, count, unanswered=unanswered)
+    unanswered += _ask_for_replicas(steps[:count], options, may_ask=may_ask)
+    if any(step.need is Need.REPLICATION_PASSWORD for step in steps[:count]):
+        unanswered += _ask_for_password(proposal, admin, options, may_ask=may_ask)
+    return proposal
+
+
+def _read_plan(
+    found: FoundCluster, alias: str, account: NodeAccount, config: ConfigFile, options: Options
+) -> SetupPlan:
+    loaded, name = config.loaded(), found.cluster.name
+    settings = account.with_administrator(settings_for(loaded.settings, name, alias))
+    given = loaded.keys_given_for(name, alias)
+    plan = asyncio.run(
+        read_setup_plan(
+            found.master,
+            found.servers,
+            settings,
+            given,
+            is_manual=options.manual_semi_sync,
+            read=account.read,
+        )
+    )
+    if plan.limit:
+        raise SetupError(f"no safe order of steps is known while {plan.limit}: {_BY_HAND}")
+    return plan
+
+
+def _refuse_uncovered(found: FoundCluster) -> None:
+    master = found.master
+    if master.in_group:
+        raise SetupError(f"{master.key} is in a replication group, which elects its own primary: {_BY_HAND}")
+    if len(found.servers) == 1:
+        listed = f" but lists {name_list(master.replicas)}," if master.replicas else ""
+        raise SetupError(
+            f"{master.key} has no replica that can be read,{listed} so nothing could replace it: name its "
+            "replicas on the command line, or add one (docs/start/servers.md)"
+        )
+    if master.read_only and not master.is_co_master:
+        raise SetupError(
+            f"{master.key} is read-only, so it may not be the real master: if it is, make it writable first"
+        )
+
+
+def _refuse_unseen_replicas(found: FoundCluster, steps: Sequence[SetupStep]) -> None:
+    if not any(step.need is Need.ALL_REPLICAS for step in steps):
+        return
+    for server in found.servers:
+        seen = {one.server_id for one in found.servers}
+        if unseen := [row for row in server.registered_replicas if row.server_id not in seen]:
+            raise SetupError(
+                f"a replica of {server.key} with the server_id {unseen[0].server_id} cannot be read, and the "
+                f"switch to GTIDs could stop it: name it on the command line; or else {_BY_HAND}"
+            )
+
+
+def _ask_for_pair() -> str:
+    say(
+        "Only one replica can acknowledge commits. Choose what the master does without it:",
+        f"  continue  {costs.OF_KEY['OnLastReplicaLost']}",
+        "  block     commits wait until a replica is back, also after a failover; none is ever unprotected",
+    )
+    return ask("continue or block?").lower()
+
+
+def _ask_for_workload(plan: SetupPlan) -> bool:
+    master = plan.servers[0]
+    say(f"With GTIDs, {costs.GTID_CONSISTENCY}.")
+    if master.variables["enforce_gtid_consistency"] == "OFF":
+        say("Answer no to have the master log such statements first, and run setup again later.")
+    return confirm(
+        f"Has the usual workload run long enough on {master.instance.key} without such a statement?"
+    )
+
+
+def _ask_for_replicas(steps: Sequence[SetupStep], options: Options, *, may_ask: bool) -> Iterator[str]:
+    names = name_list([step.servers[0] for step in steps if step.need is Need.NO_REPLICA_WRITES])
+    if not any(step.need is Need.NO_REPLICA_WRITES for step in steps) or options.no_replica_writes:
+        return
+    if not may_ask:
+        yield f"--no-replica-writes, if no application writes to {names}"
+    elif confirm(f"The plan makes {names} read-only. Is it certain that no application writes there?"):
+        options.no_replica_writes = True
+    else:
+        raise SetupError(f"a failover could lose what is written to {names}: move those writes to the master")
+
+
+def _ask_for_password(
+    proposal: Proposal, admin: Administrator, options: Options, *, may_ask: bool
+) -> Iterator[str]:
+    account = ReplicationAccount(proposal.found, admin)
+    if options.replication_password_file is not None:
+        password = read_text(options.replication_password_file).rstrip("\r\n")
+    elif not (password := account.stored_password()):
+        if not may_ask:
+            yield f"--replication-password-file FILE, with the password of {account.user}"
+            return
+        password = ask_secret(f"Password of the replication account {account.user}:")
+    if account.is_wrong(password):
+        raise SetupError(f"that is not the password of {account.user} on {proposal.found.master.key}")
+    proposal.replication_password = password

@@ -1,0 +1,186 @@
+"""Prints the plan beforehand, and afterwards what is left and what the cluster would survive."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from api.cli.check import step_lines
+from api.cli.check_report import step_to_wire
+from api.cli.setup.config_file import ConfigFile
+from api.cli.setup.node_keys import is_agent_listening
+from api.cli.setup.option_folder import OptionFolder
+from api.cli.setup.options import PACKAGED_CONFIG, Options
+from api.cli.setup.planning import Proposal
+from api.cli.setup.terminal import say
+from services.config import Settings, changed_keys, needs_restart, settings_for
+from services.model.keys import InstanceKey
+from services.model.plurals import pluralize
+from services.model.topology.merging import has_lossless_settings
+from services.planning.setup import costs
+from services.planning.setup.configuration import REBUILD_SCRIPT, rebuild_script_steps
+from services.planning.setup.model import Action, Need, SetupStep, merge_steps
+from services.planning.setup.option_files import place_of
+
+__all__ = ["Remainder", "print_plan", "print_steps", "print_survival"]
+
+_MARKS = {Action.OPTIONS: "for you, in a ready file", Action.REMOVE_OPTIONS: "that file overrides them"}
+
+
+def print_steps(steps: Iterable[SetupStep]) -> None:
+    say(*step_lines(map(step_to_wire, merge_steps(list(steps)))))
+
+
+def print_plan(proposal: Proposal, config: ConfigFile) -> None:
+    found, first = proposal.found, list[SetupStep]()
+    if config.new_secrets:
+        text = f"save {' and '.join(config.new_secrets)} in {config.secrets_path}"
+        first.append(SetupStep(Action.MANUAL, text))
+    if lines := tuple(config.additions()):
+        cost = "a node with this configuration replaces the master if it fails"
+        if any('"OnLastReplicaLost": "continue"' in line for line in lines):
+            cost += f"; {costs.OF_KEY['OnLastReplicaLost']}"
+        first.append(SetupStep(Action.CONFIGURATION, f"add to {config.path}", lines=lines, cost=cost))
+    say(f"The plan for {proposal.alias} ({found.master.key}, {pluralize(len(found.servers), 'server')}):")
+    print_steps([*first, *map(_as_proposed, proposal.steps)])
+    if proposal.count < len(proposal.steps):
+        say(f"This run stops before the step `{proposal.steps[proposal.count].text}`, and says what is left.")
+
+
+def _as_proposed(step: SetupStep) -> SetupStep:
+    """Reword the steps that ``check`` addresses to a person."""
+    if step.action is Action.CONFIGURATION:
+        return replace(step, text="add to this cluster's ClusterSettings")
+    if step.need is Need.REPLICATION_PASSWORD:
+        return replace(step, text="store the replication password")
+    if step.action in _MARKS:
+        return replace(step, text=f"{step.text} ({_MARKS[step.action]})")
+    if step.action is Action.RESTART or step.need in (Need.RESTARTS, Need.PERSON_LATER):
+        return replace(step, text=f"{step.text} (for you)")
+    return (
+        replace(step, text=f"{step.text} (with --options-installed)")
+        if step.need is Need.OPTION_FILE
+        else step
+    )
+
+
+class Remainder:
+    """Lists the steps that are left for a person."""
+
+    def __init__(
+        self, proposal: Proposal, config: ConfigFile, folder: OptionFolder, options: Options
+    ) -> None:
+        self._proposal, self._config, self._folder, self._options = proposal, config, folder, options
+        self._settings = settings_for(config.loaded().settings, proposal.found.cluster.name, proposal.alias)
+
+    def at_stop(self, steps: Sequence[SetupStep]) -> list[SetupStep]:
+        flags = ["--gtid-workload-tested"] if steps[0].need is Need.GTID_WORKLOAD else []
+        return [*self._files(), *steps, self._again("continue", *flags)]
+
+    def at_end(self, running: Settings | None) -> Iterator[SetupStep]:
+        """``running`` has the settings with which a node was found running."""
+        yield from (starting := list(self._node(running)))
+        yield from (files := self._files())
+        if files and any(step.need is Need.OPTION_FILE for step in self._proposal.steps):
+            yield self._again("confirm that, since SQL cannot show it", "--options-installed")
+        if self._settings.HAProxyAgentAddress and starting:
+            yield self._haproxy()
+        if self._proposal.plan.due_restart:
+            yield SetupStep(Action.MANUAL, self._proposal.plan.due_restart, lines=(self._rolling_restart(),))
+        if REBUILD_SCRIPT in self._settings.RebuildProcesses and not Path(REBUILD_SCRIPT).exists():
+            yield from rebuild_script_steps({"RebuildProcesses": ()}, self._proposal.plan.servers)
+        yield from (
+            step for step in self._proposal.steps if step.need is Need.PERSON_LATER and not step.lines
+        )
+
+    def _node(self, running: Settings | None) -> Iterator[SetupStep]:
+        settings, is_packaged = self._config.loaded().settings, self._config.path == PACKAGED_CONFIG
+        if running is None:
+            serve = f"orchestray serve --config {shlex.quote(str(self._config.path))}"
+            start = "systemctl enable --now orchestray" if is_packaged else serve
+            yield SetupStep(
+                Action.MANUAL, "start the node, and wait for OK", lines=(start, "orchestray show")
+            )
+        elif verb := self._refresh(running, settings):
+            others = (
+                "" if settings.uses_sqlite and not settings.RaftEnabled else "; add the keys on every node"
+            )
+            yield SetupStep(
+                Action.MANUAL, f"{verb} the node{others}", lines=(f"systemctl {verb} orchestray",)
+            )
+        if self._options.proxy and running is None and not self._config.existed:
+            load = f"set -a; . {shlex.quote(str(self._config.secrets_path))}"
+            login = 'ORCHESTRATOR_AUTH_USER=dba ORCHESTRATOR_AUTH_PASSWORD="$ORCHESTRAY_API_PASSWORD"'
+            yield SetupStep(
+                Action.MANUAL, "give `show` and the other commands the API's login", lines=(load, login)
+            )
+
+    def _refresh(self, running: Settings, settings: Settings) -> str:
+        """Also notice the keys that an earlier run has added, by their missing effect."""
+        changed, is_managed = changed_keys(running, settings), self._settings.DurabilityPolicy != "unmanaged"
+        if needs_restart(changed) or (settings.HAProxyAgentAddress and not is_agent_listening(settings)):
+            return "restart"
+        return (
+            "reload"
+            if changed or (is_managed and not has_lossless_settings(self._proposal.found.master))
+            else ""
+        )
+
+    def _files(self) -> list[SetupStep]:
+        lines, keys = list[str](), list[InstanceKey]()
+        for server in self._proposal.plan.servers:
+            key = server.instance.key
+            file = self._folder.file_of(key)
+            if file.exists() and (key in self._folder.changed or not self._options.options_installed):
+                keys.append(key)
+                name, target = shlex.quote(str(file)), shlex.quote(f"root@{key.hostname}:{place_of(server)}")
+                appending = f"# append {name} to the last option file that {key} reads, such as /etc/my.cnf"
+                lines.append(f"scp {name} {target}" if place_of(server) else appending)
+        text = "install the option files, without a restart"
+        if self._folder.changed.isdisjoint(keys):
+            text += ", unless you have done so"
+        return [SetupStep(Action.MANUAL, text, lines=tuple(lines))] if lines else []
+
+    def _again(self, text: str, *flags: str) -> SetupStep:
+        options, words = self._options, ["orchestray", "setup", *dict.fromkeys(self._options.hosts)]
+        words += ["--config", str(self._config.path)] if self._config.path != PACKAGED_CONFIG else []
+        words += ["--admin-file", str(options.admin_file)] if options.admin_file else []
+        words += (word for host in options.not_a_server for word in ("--not-a-server", host))
+        words += ["--no-haproxy"] if options.no_haproxy else []
+        words += ["--manual-semi-sync"] if options.manual_semi_sync else []
+        return SetupStep(Action.MANUAL, text, lines=(shlex.join([*words, *flags]),))
+
+    def _haproxy(self) -> SetupStep:
+        command = (
+            f"orchestray template haproxy --cluster {shlex.quote(self._proposal.alias)} >new.cfg && "
+            "mv new.cfg /etc/haproxy/haproxy.cfg && systemctl reload haproxy"
+        )
+        text = "route the clients through HAProxy's port 3306. This replaces its configuration, so repeat "
+        return SetupStep(Action.MANUAL, f"{text}--cluster for any other cluster", lines=(command,))
+
+    def _rolling_restart(self) -> str:
+        service = "mariadb" if self._proposal.found.master.is_mariadb else "mysql"
+        command = f"ssh root@{{host}} systemctl restart {service}"
+        return shlex.join(["orchestray", "rolling-restart", self._proposal.alias, "--command", command])
+
+
+def print_survival(report: dict[str, Any], settings: Settings) -> None:
+    say(f"If the master died now, with a node running: {report['Summary']}")
+    for problem in report["Problems"]:
+        say(f"  problem: {problem['Message']}")
+        fixes = ["the steps below"] if problem["IsPlanned"] else problem["Fixes"]
+        for fix in fixes:
+            say(f"    fix: {fix}")
+    if settings.DurabilityPolicy != "unmanaged":
+        when = "Without those problems, and once" if report["Problems"] else "Once"
+        say(
+            f"{when} a node has applied the policy {settings.DurabilityPolicy}, the cluster survives the "
+            "loss of its master with every acknowledged write."
+        )
+        if settings.OnLastReplicaLost == "continue":
+            say("Without a replica, writes continue unprotected, and there is no automatic failover.")
+    if settings.uses_sqlite and not settings.RaftEnabled:
+        say("Nothing is recovered while this host is down: docs/deploy/raft.md adds nodes.")

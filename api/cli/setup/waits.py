@@ -1,0 +1,79 @@
+"""Waits where the plan waits, for a bounded time."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from api.cli.setup.administrator import Administrator
+from api.cli.setup.terminal import SetupError, say
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import Instance
+from services.model.keys import InstanceKey
+from services.mysql.dialect import dialect_for, modern_columns
+
+__all__ = ["Waits"]
+
+_LIMIT_SECONDS = 600.0
+_QUIET_SECONDS = 5.0
+_PAUSE_SECONDS = 0.2
+
+
+class Waits:
+    def __init__(
+        self, admin: Administrator, servers: Sequence[Instance], seconds: float = _LIMIT_SECONDS
+    ) -> None:
+        self._admin, self._seconds = admin, seconds
+        self._servers = {server.key: server for server in servers}
+
+    def for_value(self, key: InstanceKey, query: str, expected: str) -> None:
+        def is_reached() -> bool:
+            return any(str(row["Value"]) == expected for row in self._admin.read(key, query))
+
+        self._until(is_reached, f"{query} on {key} to show {expected}")
+
+    def for_replication(self, key: InstanceKey) -> None:
+        """Wait until the replica has applied all that the master has written so far."""
+        source = self._servers[self._servers[key].master_key]
+        if source.is_replica:
+            self.for_replication(source.key)
+        (row,) = self._admin.read(source.key, dialect_for(source.version).binary_log_status)
+        target = BinlogCoordinates(row["File"], int(row["Position"]))
+
+        def is_reached() -> bool:
+            status = self._status(key)
+            if "No" in (status["Replica_IO_Running"], status["Replica_SQL_Running"]):
+                why = (
+                    f"error {errno}" if (errno := status["Last_SQL_Errno"] or status["Last_IO_Errno"]) else ""
+                )
+                raise SetupError(f"replication on {key} has stopped{why and f' with {why}'}: repair it")
+            applied = BinlogCoordinates(status["Relay_Source_Log_File"], int(status["Exec_Source_Log_Pos"]))
+            return status["Replica_IO_Running"] == "Yes" and not applied.is_empty and applied >= target
+
+        self._until(is_reached, f"{key} to catch up with {source.key}")
+
+    def for_relay_log(self, key: InstanceKey) -> None:
+        def is_applied() -> bool:
+            status = self._status(key)
+            received, applied = (set(status[name].split(",")) for name in ("Gtid_IO_Pos", "Gtid_Replica_Pos"))
+            return received - {""} <= applied
+
+        self._until(is_applied, f"{key} to apply its relay log")
+
+    def _status(self, key: InstanceKey) -> dict[str, Any]:
+        rows = self._admin.read(key, dialect_for(self._servers[key].version).channels)
+        if not rows:
+            raise SetupError(f"{key} is no longer a replica, so the plan is outdated")
+        return modern_columns(rows[0])
+
+    def _until(self, condition: Callable[[], bool], what: str) -> None:
+        began, is_announced = time.monotonic(), False
+        while not condition():
+            waited = time.monotonic() - began
+            if waited > self._seconds:
+                raise SetupError(f"waited {self._seconds:g} s for {what}")
+            if waited > _QUIET_SECONDS and not is_announced:
+                say(f"  waiting for {what}")
+                is_announced = True
+            time.sleep(_PAUSE_SECONDS if waited < _QUIET_SECONDS else 1)

@@ -1,0 +1,135 @@
+"""A DBA who runs ``orchestray setup``, and does what it leaves to a person."""
+
+import json
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+from services.config.environment_file import read_environment
+from services.host.ports import free_port
+from tests.integration.api.bare_clusters import STEP, execute_step
+from tests.integration.api.check_command import add_options
+from tests.support.nodes.node import ORCHESTRAY, orchestray
+
+ADMIN_PASSWORD = "The-4dmin's;pass#word"
+_PROGRESS = re.compile(r"(127\.0\.0\.\d+:\d+|/\S+\.json): ")
+
+
+class Person:
+    def __init__(self, topology, folder, client=None):
+        self.topology, self.folder, self.client = topology, folder, client
+        self.config, self.admin_file = folder / "etc" / "orchestray.conf.json", folder / "admin.cnf"
+        self.printed = []
+        self.admin_file.write_text(f'[client]\nuser = dba\npassword = "{ADMIN_PASSWORD}"\n')
+        (password_file := folder / "replication").write_text(f"{topology.accounts.replication.password}\n")
+        self.answers = [
+            *("--yes", "--no-replica-writes", "--gtid-workload-tested", "--on-last-replica-lost", "continue"),
+            *("--replication-password-file", str(password_file)),
+        ]
+        for server in topology.servers:
+            run_unlogged(
+                server,
+                f'CREATE USER dba IDENTIFIED BY "{ADMIN_PASSWORD}"',
+                "GRANT ALL ON *.* TO dba WITH GRANT OPTION",
+            )
+
+    def words(self, *flags):
+        places = "--config", str(self.config), "--admin-file", str(self.admin_file)
+        return ["setup", str(self.topology.master.key), *places, "--account", "node", *flags]
+
+    def run(self, *flags):
+        return self._note(orchestray(*self.words(*flags), command_prefix=["setsid"], timeout_seconds=300))
+
+    def run_killed(self, *flags):
+        """Kill each run as it announces its second change, until one ends by itself."""
+        for _ in range(100):
+            with subprocess.Popen(
+                [ORCHESTRAY, *self.words(*flags)],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+            ) as process:
+                lines = []
+                for line in process.stdout:
+                    lines.append(line)
+                    if self._is_new_second_change(lines):
+                        process.kill()
+            done = self._note(subprocess.CompletedProcess([], process.returncode, "".join(lines), ""))
+            if done.returncode >= 0:
+                return done
+        raise AssertionError(f"setup makes no progress:\n{self.printed[-1]}")
+
+    def _is_new_second_change(self, lines):
+        """A step that restarts a stopped replica precedes each repetition, so it is no progress."""
+        changes = [line for line in lines if _PROGRESS.match(line) and "start replication" not in line]
+        return len(changes) > 1 and changes[-1] is lines[-1] and "reconnect within" not in lines[-1]
+
+    def _note(self, done):
+        self.printed.append(done.stdout + done.stderr)
+        (self.folder / "setup.log").write_text("\n".join(self.printed))
+        assert not [secret for secret in self.secrets() if secret in self.printed[-1]]
+        return done
+
+    def secrets(self):
+        file = self.config.with_name("secrets.env")
+        saved = read_environment(file).values() if file.exists() else ()
+        return [ADMIN_PASSWORD, self.topology.accounts.replication.password, *saved]
+
+    def complete(self, *flags, run=None):
+        """Follow the printed steps, except those for the node's host, until no further run is named."""
+        named = []
+        for _ in range(5):
+            done = (run or self.run)(*self.answers, *flags, *named)
+            assert done.returncode in (0, 3), done.stdout + done.stderr
+            if (named := self.follow(done.stdout)) is None:
+                return done
+        raise AssertionError(f"setup keeps naming steps:\n{self.printed[-1]}")
+
+    def follow(self, output):
+        """Return the new flags of the next run, or None if there is none."""
+        servers, flags = {str(server.key): server for server in self.topology.servers}, None
+        for names, text, block in STEP.findall(
+            re.split("Stopped, because|Left for you|$", output, maxsplit=1)[1]
+        ):
+            lines = [line.strip() for line in block.splitlines()]
+            if text.startswith("install the option files"):
+                for file, key in re.findall(r"append (\S+) to the last option file that (\S+) reads", block):
+                    add_options(servers[key], Path(file).read_text().splitlines()[1:])
+            elif lines and lines[0].startswith("orchestray setup"):
+                flags = [word for word in shlex.split(lines[0]) if word == "--options-installed"]
+            for name in filter(None, names.split(", ")):
+                execute_step(servers[name], text, lines, self.client)
+        return flags
+
+    def write_configuration(self, **keys):
+        self.config.parent.mkdir(exist_ok=True)
+        node = {"BackendDB": "sqlite", "SQLite3DataFile": str(self.folder / "orchestray.db")}
+        self.config.write_text(json.dumps(node | {"ListenAddress": f"127.0.0.1:{free_port()}"} | keys))
+
+    def settings(self):
+        return json.loads(self.config.read_text())
+
+    def check(self, *flags):
+        return orchestray("check", "--config", str(self.config), *flags)
+
+    def state(self):
+        """Return what a run could change: the node's files, and each server's variables and accounts."""
+        files = {path: path.read_bytes() for path in self.config.parent.rglob("*") if path.is_file()}
+        return files, [_state_of(server) for server in self.topology.servers]
+
+
+def _state_of(server):
+    variables = {row["Variable_name"]: row["Value"] for row in server.query("SHOW GLOBAL VARIABLES")}
+    changing = re.compile(r"gtid_(executed|owned|\w+_pos|binlog_state)")
+    accounts = server.query("SELECT User, Host, authentication_string FROM mysql.user ORDER BY 1, 2")
+    return {name: value for name, value in variables.items() if not changing.match(name)}, accounts
+
+
+def run_unlogged(server, *statements):
+    is_locked = bool(
+        server.query("SHOW GLOBAL VARIABLES WHERE Variable_name = 'super_read_only' AND Value = 'ON'")
+    )
+    unlock, lock = (["SET GLOBAL super_read_only = " + value] * is_locked for value in ("OFF", "ON"))
+    server.execute("SET SESSION sql_log_bin = 0", *unlock, *statements, *lock)
