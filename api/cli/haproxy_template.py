@@ -13,9 +13,9 @@ from api.cli.client.http import Api, NoSuchRouteError, choose_api, mask_credenti
 from api.cli.client.options import ClientError, Options, parse
 from api.cli.client.profile import environment_with_profile
 from services.integrations.proxies.haproxy_configuration import WRITER_PORT, AgentNode, ProxiedCluster
-from services.integrations.proxies.login_check import NEEDS_TLS, why_check_fails
+from services.integrations.proxies.login_check import why_check_fails
 from services.model.keys import InstanceKey
-from services.planning.setup.proxy_account import CHECK_USER, create_check_user, uses_sha2_check
+from services.planning.setup.proxy_account import CHECK_USER, uses_sha2_check
 
 __all__ = ["read_addresses"]
 
@@ -26,7 +26,7 @@ _Warn = Callable[[str], None]
 
 
 def read_addresses(
-    hints: Sequence[str], client_words: Sequence[str], warn: _Warn
+    hints: Sequence[str], client_words: Sequence[str], warn: _Warn, *, tests_login: bool = True
 ) -> tuple[list[ProxiedCluster], list[AgentNode]]:
     """Return the named clusters and all nodes. Raises ValueError."""
     try:
@@ -38,6 +38,8 @@ def read_addresses(
         raise ValueError("the node cannot fill in this template: check -U, or upgrade all nodes") from None
     except ClientError as error:
         raise ValueError(str(error)) from None
+    if not tests_login:
+        return clusters, nodes
     with ThreadPoolExecutor(_PARALLEL_LOGINS) as pool:
         return list(pool.map(lambda cluster: _with_tested_login(cluster, warn), clusters)), nodes
 
@@ -80,25 +82,26 @@ def _node(reply: Any, host: str, http_host: str) -> AgentNode:
 
 
 def _with_tested_login(cluster: ProxiedCluster, warn: _Warn) -> ProxiedCluster:
-    """Warn if the login is refused. If no account could help, fall back to the plain check."""
+    """Keep the login check only if it works: a server can block or delay a host whose logins fail."""
+    if not (why := _why_no_login(cluster, warn)):
+        return cluster
+    warn(
+        f"HAProxy will check only the ports of {cluster.alias}, because {why}. `orchestray check` has the "
+        "step for that account if the servers allow it; if only the proxies can log in, add --login-check"
+    )
+    return cluster._replace(checks_login=False)
+
+
+def _why_no_login(cluster: ProxiedCluster, warn: _Warn) -> str:
+    is_tested = False
     for key in cluster.servers:
         try:
-            why = why_check_fails(key, uses_sha2=cluster.uses_sha2)
+            if why := why_check_fails(key, uses_sha2=cluster.uses_sha2):
+                return f"the account {CHECK_USER} cannot log in to {key} from this host ({why})"
+            is_tested = True
         except OSError as error:
             warn(f"the login of {CHECK_USER} on {key} could not be tested from this host: {error}")
-            continue
-        if why == NEEDS_TLS:
-            warn(f"{key}: {why}; the checks only await the greeting, and count towards max_connect_errors")
-            return cluster._replace(checks_login=False)
-        if why:
-            statement = create_check_user(uses_sha2=cluster.uses_sha2)
-            warn(
-                f"the account {CHECK_USER} cannot log in to {key} from this host ({why}); if the proxy "
-                f"cannot either, each check is a failed login: run `{statement}` on the master, or correct "
-                "the account with ALTER USER"
-            )
-            break
-    return cluster
+    return "" if is_tested else f"the account {CHECK_USER} could not be tested on any server"
 
 
 def _get(api: Api, path: str) -> Any:

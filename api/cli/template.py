@@ -92,12 +92,19 @@ def run(words: Sequence[str]) -> int:
         help="for haproxy: fill in this cluster's servers and the nodes. Repeat it for more clusters. "
         "PORT is the writers' port (3306, 3316 and so on)",
     )
+    parser.add_argument(
+        "--login-check",
+        action="store_true",
+        help="with --cluster: let the checks log in as haproxy, without testing that login from this host",
+    )
     for flag, (value, what) in _CLIENT_FLAGS.items():
         parser.add_argument(f"-{flag}", metavar=value, help=f"with --cluster: {what}")
     arguments = parser.parse_args(words)
     name = arguments.name
     if arguments.cluster and name != "haproxy":
         parser.error("--cluster applies only to the template haproxy")
+    if arguments.login_check and not arguments.cluster:
+        parser.error("--login-check needs --cluster")
     if name is not None and name not in TEMPLATES:
         similar = difflib.get_close_matches(name, TEMPLATES, n=1)
         advice = f"did you mean {similar[0]}?" if similar else f"`{_PROGRAM}` lists the names"
@@ -133,7 +140,7 @@ def _filled(arguments: argparse.Namespace) -> bytes:
 
     values = vars(arguments)
     words = [word for flag in _CLIENT_FLAGS if values[flag] for word in (f"-{flag}", values[flag])]
-    clusters, nodes = read_addresses(arguments.cluster, words, warn)
+    clusters, nodes = read_addresses(arguments.cluster, words, warn, tests_login=not arguments.login_check)
     return fill_template(_read("haproxy").decode(), clusters, nodes).encode()
 
 

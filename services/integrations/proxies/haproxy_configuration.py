@@ -26,6 +26,7 @@ class ProxiedCluster(NamedTuple):
     """The writers' port. Those of the other listeners follow from it."""
     uses_sha2: bool
     checks_login: bool = True
+    """Whether the replicas' checks log in. Otherwise they only connect, as in the template."""
 
 
 class AgentNode(NamedTuple):
@@ -62,9 +63,9 @@ def _check_ports(clusters: Iterable[ProxiedCluster]) -> None:
 
 def _listener(section: str, role: str, cluster: ProxiedCluster) -> str:
     section = re.sub(r"bind :\d+", f"bind :{cluster.port + _OFFSETS[role]}", section)
-    if cluster.checks_login:
+    if cluster.checks_login and role != "writer":
         check = "".join(f"    {line}\n" for line in check_lines(uses_sha2=cluster.uses_sha2))
-        section = re.sub(r"    option tcp-check\n.*\n", check, section)
+        section = section.replace("    timeout connect ", f"{check}    timeout connect ")
     lines = (
         f'server {name} {_address(key)} agent-send "hold {role} {_escaped(f"{key} {cluster.alias}")}\\n"'
         for name, key in zip(_unique_names(map(_short, cluster.servers)), cluster.servers, strict=True)

@@ -9,9 +9,8 @@ from typing import BinaryIO
 from services.model.keys import InstanceKey
 from services.planning.setup.proxy_account import CHECK_USER
 
-__all__ = ["NEEDS_TLS", "check_lines", "why_check_fails"]
+__all__ = ["check_lines", "why_check_fails"]
 
-NEEDS_TLS = "the server requires TLS, which the check cannot use"
 _SECURE_TRANSPORT_REQUIRED = 3159
 _SECONDS = 2.0
 _PROTOCOL_41, _PLUGIN_AUTH = 0x8201, 0x80000
@@ -37,12 +36,15 @@ def why_check_fails(key: InstanceKey, *, uses_sha2: bool) -> str:
     with socket.create_connection((key.hostname, key.port), _SECONDS) as link, link.makefile("rb") as stream:
         if not (reply := _read_packet(stream)).startswith(_ERROR):
             link.sendall(_login_packet(uses_sha2))
-            reply = _read_packet(stream)
+            try:
+                reply = _read_packet(stream)
+            except TimeoutError:
+                return "the server delays the login, as connection_control does after failed ones"
         if reply.startswith(_OK):
             link.sendall(_packet(_QUIT, 0))
             return ""
     if reply.startswith(_ERROR + _SECURE_TRANSPORT_REQUIRED.to_bytes(2, "little")):
-        return NEEDS_TLS
+        return "the server requires TLS, which the check cannot use"
     if reply.startswith(_ERROR):
         return reply[9 if reply[3:4] == b"#" else 3 :].decode(errors="replace")
     return "the account is missing, or it or the server uses another authentication plugin"

@@ -69,9 +69,9 @@ def take_over(cluster, old, new):
 def test_writers_follow_a_takeover_and_wait_through_a_crash(cluster, tmp_path):
     first, second, _ = cluster.servers
     warning = orchestray("template", "haproxy", "--cluster", "shop", "-U", cluster.node.url).stderr
-    statement = re.search("cannot log in.*`(CREATE USER .*)`", warning)[1]
-    assert statement in orchestray("check", "--config", str(cluster.node.config)).stdout
-    first.execute(statement)
+    assert "haproxy cannot log in" in warning
+    plan = orchestray("check", "--config", str(cluster.node.config)).stdout
+    first.execute(re.search("CREATE USER IF NOT EXISTS 'haproxy'[^;]*", plan)[0])
     cluster.synchronise()
     with filled_haproxy(cluster.node.url, tmp_path) as proxy:
         with connect(cluster, proxy.port) as pooled, connect(cluster, first.port) as direct:

@@ -5,7 +5,9 @@ ORCHESTRAY_TEST_READER_ROUNDS sets the number of failovers.
 
 import os
 import re
+import socket
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pymysql
 import pytest
@@ -36,7 +38,11 @@ class Listener:
         names = [*(str(server.key) for server in cluster.servers), f"127.0.0.1:{free_port()}"]
         replaced = {"port 3308": f"port {agent}", " orders\\n": " shop\\n"}
         replaced |= {f"db{number}:3306": name for number, name in enumerate(names[:3], 1)}
-        self.proxy = HAProxy(folder, "orders-binlog", "bind :3310", replaced)
+        self._new_proxy, self._agent = (
+            partial(HAProxy, folder, "orders-binlog", "bind :3310", replaced),
+            agent,
+        )
+        self.proxy = self._new_proxy()
         cleanup.callback(self.proxy.stop)
         assert self.target() is None  # before the agent's first reply
         cluster.start_node(
@@ -48,6 +54,20 @@ class Listener:
         self.start = position_of(master)
         self.reader = cleanup.enter_context(change_reader(folder, self.proxy.port, self.start))
         self.assert_exact()
+
+    @contextmanager
+    def another_proxy(self):
+        first, self.proxy = self.proxy, self._new_proxy()
+        try:
+            yield
+        finally:
+            self.proxy.stop()
+            self.proxy = first
+
+    def ask_agent(self, server):
+        with socket.create_connection(("127.0.0.1", self._agent), 5) as link:
+            link.sendall(f"binlog {server.key} shop\n".encode())
+            return link.recv(200).decode().strip()
 
     def connect(self):
         login = {"user": "cdc", "password": "cdc", "ssl_disabled": True, "read_timeout": 5}
@@ -141,8 +161,10 @@ def test_neither_lag_nor_an_outage_of_the_node_moves_it(server_binary, tmp_path)
         listener.assert_exact()
         link.query("DO 1")
         assert listener.target() is current
-        with cluster.node_down(), frozen(current):  # HAProxy's own check does
+        with cluster.node_down():
+            current.kill()  # HAProxy's own check notices that
             cluster.until(lambda: listener.target() is other)
+            current.start()
         listener.assert_exact()
 
 
@@ -177,3 +199,24 @@ def test_it_leaves_a_replica_that_may_reorder_or_skip_commits(server_binary, tmp
         run_command(cluster, "discover", "-i", current.key)
         cluster.until(lambda: listener.target() is other)
         assert why in listener.proxy.log_text
+
+
+def test_a_new_proxy_prefers_the_longer_logs_and_no_reader_is_moved(server_binary, tmp_path):
+    with listening(server_binary, tmp_path) as (cluster, listener), listener.connect() as link:
+        current, other = listener.replicas()
+        for server, longer in ((current, other), (other, current)):
+            commit(cluster.master())
+            cluster.synchronise()
+            server.execute("FLUSH LOCAL BINARY LOGS")
+            newest = server.query("SHOW BINARY LOGS")[-1]["Log_name"]
+
+            def is_purged(server=server, newest=newest):
+                server.execute(f"PURGE BINARY LOGS TO '{newest}'")
+                return len(server.query("SHOW BINARY LOGS")) == 1
+
+            cluster.until(is_purged)
+            cluster.until(lambda server=server: listener.ask_agent(server) == "drain up", 90)
+            with listener.another_proxy():
+                assert cluster.until(listener.target) is longer
+            link.ping(reconnect=False)
+            assert listener.target() is current
