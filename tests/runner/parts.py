@@ -60,6 +60,7 @@ PARTS = {
             "operations", _folders("integration/operations", "integration/repairs", "integration/topologies")
         ),
         Part("routine", _folders("integration/routine")),
+        Part("setup", _folders("integration/setup")),
         Part("monitoring", _folders("integration/monitoring", "integration/silent_master")),
         Part("integrations", _folders("integration/integrations", "integration/compatibility")),
         Part("api", _folders("integration/api", "browser")),
@@ -67,7 +68,8 @@ PARTS = {
         Part("raft", _folders("integration/raft")),
         Part("deployment", _folders("integration/deployment", "integration/sandbox", "integration/security")),
         Part(
-            "installation", _files("integration/deployment", "image", "systemd", "kubernetes", "virtual_ip")
+            "installation",
+            _files("integration/deployment", "image", "systemd", "packages", "kubernetes", "virtual_ip"),
         ),
         Part("actors", _folders("chaos")),
         Part("chaos", _files("chaos", "chaos")),

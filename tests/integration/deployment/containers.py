@@ -81,9 +81,13 @@ def docker_host():
             pytest.skip("no Docker engine can be started")
         cleanups.callback(remove_containers)
         cleanups.enter_context(host.inside())
-        path = "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-        docker("import", "--change", path, system, BASE_IMAGE, seconds=120)
+        import_system(system, BASE_IMAGE)
         yield host
+
+
+def import_system(archive, image):
+    path = "ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+    docker("import", "--change", path, archive, image, seconds=120)
 
 
 def remove_containers():

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import re
-import secrets
 
 import pytest
 
@@ -18,76 +16,25 @@ from tests.integration.deployment.containers import (
     servers_on,
     writable_replicas,
 )
+from tests.integration.deployment.machines import INSTALL, SOURCES, START, Machine, get
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.alone]
 
-FILE = "/etc/orchestray/orchestray.conf.json"
-_SOURCES = (
-    "pyproject.toml",
-    "constraints.txt",
-    "README.md",
-    "actors",
-    "api",
-    "services",
-    "orchestray",
-    "deploy",
-)
 _LEAVE_ONLY_A_WHEEL = f"""
     python3 -m venv builder && builder/bin/pip wheel --no-deps .
-    rm -r builder {" ".join(_SOURCES)}
+    rm -r builder {" ".join(SOURCES)}
 """
 _TEMPLATE = "/opt/orchestray/bin/orchestray template"
 _PAGE = "deploy/install.md"
-INSTALL, CONFIGURATION, WRITE_SECRETS, START = documented_blocks(_PAGE, "Install a node")[:4]
-
-
-class Machine:
-    """A container whose first process is systemd. It may mount, and manage its own control groups."""
-
-    def __init__(self, image="installed"):
-        self.name = secrets.token_hex(4)
-        boot = "findmnt -lRno TARGET /sys/fs/cgroup | xargs -n1 mount -o remount,bind,rw && exec /sbin/init"
-        options = ("--cap-add=SYS_ADMIN", "--cgroupns=private", "--tmpfs=/run", "--shm-size=256m")
-        options += ("--security-opt=apparmor=unconfined", "--env=container=docker", "--stop-signal=RTMIN+3")
-        docker("run", "--detach", f"--name={self.name}", *options, image, "sh", "-c", boot)
-        self.wait_booted()
-
-    def wait_booted(self):
-        self.until("systemctl is-system-running | grep -E 'running|degraded'", 90)
-
-    def sh(self, script, **options):
-        return docker("exec", "--interactive", "--workdir=/src", self.name, "sh", "-ec", script, **options)
-
-    def succeeds(self, script):
-        return self.sh(script, check=False).returncode == 0
-
-    def until(self, script, seconds=30):
-        wait_until(lambda: self.succeeds(script), seconds, lambda: f"{script}: {self.journal()}")
-
-    def journal(self):
-        return self.sh("journalctl --no-pager -n 60", check=False).stdout + docker("logs", self.name).stderr
-
-    def property(self, name, unit="orchestray"):
-        return self.sh(f"systemctl show --value -p {name} {unit}").stdout.strip()
-
-    def configure(self, password="unused", **changes):
-        self.sh(
-            f"cat >{FILE}", input=json.dumps(json.loads(CONFIGURATION) | {"DiscoverySeeds": []} | changes)
-        )
-        self.sh(WRITE_SECRETS.replace("…", password))
-
-
-def get(path, host="127.0.0.1"):
-    return f"curl -sf -m 3 http://{host}:3000/{path}"
 
 
 @pytest.fixture(scope="module")
 def host():
     with docker_host() as namespace:
         docker("run", "--detach", "--name=sources", "--workdir=/src", BASE_IMAGE, "sleep", "infinity")
-        for source in _SOURCES:
+        for source in SOURCES:
             docker("cp", ROOT / source, "sources:/src")
         docker("exec", "sources", "sh", "-ec", _LEAVE_ONLY_A_WHEEL, seconds=120)
         docker("exec", "sources", "sh", "-ec", INSTALL, seconds=120)
@@ -142,7 +89,6 @@ def test_the_unit_survives_a_reload_a_killed_actor_a_crash_and_a_reboot_and_then
 def test_a_bad_configuration_fails_the_start_and_a_missing_leader_does_not():
     machine = Machine()
     machine.configure(InstancePollSeconds="5s")
-    machine.sh(f"{_TEMPLATE} systemd >/etc/systemd/system/orchestray.service")
     assert not machine.succeeds("systemctl start orchestray")
     machine.until("journalctl -u orchestray | grep InstancePollSeconds")
     machine.configure()
