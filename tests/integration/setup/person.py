@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import subprocess
+from collections import Counter
 from pathlib import Path
 
 from services.config.environment_file import read_environment
@@ -20,7 +21,7 @@ class Person:
     def __init__(self, topology, folder, client=None):
         self.topology, self.folder, self.client = topology, folder, client
         self.config, self.admin_file = folder / "etc" / "orchestray.conf.json", folder / "admin.cnf"
-        self.printed = []
+        self.printed, self._kills = [], Counter()
         self.admin_file.write_text(f'[client]\nuser = dba\npassword = "{ADMIN_PASSWORD}"\n')
         (password_file := folder / "replication").write_text(f"{topology.accounts.replication.password}\n")
         self.answers = [
@@ -42,7 +43,7 @@ class Person:
         return self._note(orchestray(*self.words(*flags), command_prefix=["setsid"], timeout_seconds=300))
 
     def run_killed(self, *flags):
-        """Kill each run as it announces its second change, until one ends by itself."""
+        """Kill each run as it announces a change after its first, until one ends by itself."""
         for _ in range(100):
             with subprocess.Popen(
                 [ORCHESTRAY, *self.words(*flags)],
@@ -54,17 +55,20 @@ class Person:
                 lines = []
                 for line in process.stdout:
                     lines.append(line)
-                    if self._is_new_second_change(lines):
+                    if self._is_due(lines):
                         process.kill()
             done = self._note(subprocess.CompletedProcess([], process.returncode, "".join(lines), ""))
             if done.returncode >= 0:
                 return done
         raise AssertionError(f"setup makes no progress:\n{self.printed[-1]}")
 
-    def _is_new_second_change(self, lines):
-        """A step that restarts a stopped replica precedes each repetition, so it is no progress."""
-        changes = [line for line in lines if _PROGRESS.match(line) and "start replication" not in line]
-        return len(changes) > 1 and changes[-1] is lines[-1] and "reconnect within" not in lines[-1]
+    def _is_due(self, lines):
+        """Some steps repeat an earlier one, so each is interrupted only as often as gtid_mode is raised."""
+        changes = list(filter(_PROGRESS.match, lines))
+        if not changes[1:] or changes[-1] is not lines[-1] or self._kills[lines[-1]] >= 3:
+            return False
+        self._kills[lines[-1]] += 1
+        return True
 
     def _note(self, done):
         self.printed.append(done.stdout + done.stderr)
