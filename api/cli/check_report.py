@@ -16,6 +16,7 @@ from services.analysis import AnalysisCode
 from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for
 from services.inspection.memory_survey import memory_notes
 from services.inspection.pool_survey import pool_problems
+from services.inspection.proxy_survey import proxy_problems
 from services.inspection.rewind_survey import rewind_notes
 from services.inspection.setup_survey import SetupPlan, read_setup_plan
 from services.inspection.survey import survey
@@ -113,8 +114,9 @@ def cluster_reports(
             given = loaded.keys_given_for(cluster.name, cluster.alias)
             plan = asyncio.run(read_setup_plan(master, servers, effective, given, is_manual=is_manual))
         gaps += _setup_issues(plan)
-        pools = asyncio.run(pool_problems(topology.instances_of(cluster), settings))
-        gaps += (ReadinessIssue(problem.cause, (problem.fix,)) for problem in pools)
+        advice = asyncio.run(pool_problems(topology.instances_of(cluster), settings))
+        advice += asyncio.run(proxy_problems(topology.instances_of(cluster), settings))
+        gaps += (ReadinessIssue(problem.cause, (problem.fix,)) for problem in advice)
         exempt = asyncio.run(_exempt_accounts(master, settings))
         if exempt.unexpected or exempt.routines:
             risk = f"{exempt.message}, also on a replica or a replaced master, where those writes are lost"

@@ -6,11 +6,13 @@ The proxy picks one of these replicas and stays with it, so a change of leader m
 
 from __future__ import annotations
 
+from services.model.gtid import GtidSyntaxError
+from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import errant_or_extra_gtids
 from services.model.topology.merging import has_lossless_settings
 
-__all__ = ["why_log_differs", "why_log_unprotected"]
+__all__ = ["has_shorter_log", "why_log_differs", "why_log_unprotected"]
 
 
 def why_log_differs(server: Instance) -> str:
@@ -45,3 +47,15 @@ def why_log_unprotected(server: Instance, master: Instance) -> str:
         acknowledges = server.key in record.replicas
     is_lossless = record.is_protected or has_lossless_settings(master)
     return "does not acknowledge commits" if is_lossless and not acknowledges else ""
+
+
+def has_shorter_log(server: Instance, other: Instance) -> bool:
+    """Return whether the other's binary logs still have transactions that this server's no longer have."""
+    own, others = (one.gtid_purged or one.gtid_binlog_start for one in (server, other))
+    if own == others or not own:
+        return False
+    try:
+        deleted, also_deleted = (parse_gtids(text, mariadb=server.is_mariadb) for text in (own, others))
+    except GtidSyntaxError:
+        return False
+    return bool(deleted - also_deleted) and not also_deleted - deleted

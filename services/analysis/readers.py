@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import NamedTuple
 
-from services.analysis.binlog_sources import why_log_unprotected
+from services.analysis.binlog_sources import has_shorter_log, why_log_differs, why_log_unprotected
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.aliases import REBUILDING
@@ -37,6 +37,8 @@ class ReadVerdict(NamedTuple):
     why: str = ""
     why_no_binlog: str = ""
     """What keeps readers of the binary log away, in addition to the state."""
+    has_shorter_log: bool = False
+    """Whether another replica can serve readers of the binary log from further back."""
 
 
 RETIRED_READER = ReadVerdict("", ReadState.BARRED, "retired")
@@ -87,7 +89,22 @@ class ReaderTracker:
                 verdicts[key] = ReadVerdict(verdict.cluster_id, ReadState.SERVING)
             if why := self._memory[key].why_no_binlog:
                 verdicts[key] = verdicts[key]._replace(why_no_binlog=why)
+        for key in _with_shorter_logs(topology, verdicts):
+            verdicts[key] = verdicts[key]._replace(has_shorter_log=True)
         return {key: RETIRED_READER for key in retired if key not in topology.instances} | verdicts
+
+
+def _with_shorter_logs(topology: Topology, verdicts: ReadVerdicts) -> list[InstanceKey]:
+    """Compare the replicas of each cluster with the one whose logs reach back furthest."""
+    offered, longest = list[Instance](), dict[str, Instance]()
+    for key, verdict in verdicts.items():
+        server = topology.instances[key]
+        is_fit = verdict.state in (ReadState.SERVING, ReadState.LAGGING) and server.is_last_check_valid
+        if is_fit and not (verdict.why_no_binlog or server.is_unrouted or why_log_differs(server)):
+            offered.append(server)
+            if has_shorter_log(longest.setdefault(server.cluster_name, server), server):
+                longest[server.cluster_name] = server
+    return [server.key for server in offered if has_shorter_log(server, longest[server.cluster_name])]
 
 
 def _with_upstream(server: Instance, topology: Topology, masters: Mapping[str, Instance | None]) -> Instance:

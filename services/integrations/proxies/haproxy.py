@@ -62,6 +62,8 @@ def agent_check_response(
     server = topology.instances[key]
     announced = writers.get(named.id) if writers else None
     if role != "writer":
+        if _is_hung(server, readers):
+            return "down #hung"
         respond = _reader_response if role == "reader" else _binlog_response
         return "down #the master" if key == announced else respond(server, named, readers)
     on_writer_check(named.id, key)
@@ -99,6 +101,13 @@ def _has_stopped(master: Instance, topology: Topology) -> bool:
     return ThreadState.OTHER in states and ThreadState.RUNNING not in states
 
 
+def _is_hung(replica: Instance, readers: ReadVerdicts) -> bool:
+    """Return whether the replica accepts connections but does not reply. A check of its port misses that."""
+    verdict = readers.get(replica.key)
+    is_unreachable = verdict is not None and verdict.state is ReadState.UNREACHABLE
+    return is_unreachable and replica.last_check_outcome in (CheckOutcome.SILENT, CheckOutcome.STALLED)
+
+
 def _reader_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) -> str:
     verdict = readers.get(server.key)
     if verdict is None or verdict.state is ReadState.UNREACHABLE:
@@ -126,4 +135,5 @@ def _binlog_response(server: Instance, cluster: Cluster, readers: ReadVerdicts) 
         return "down #not in the cluster" if is_leaving else ""
     if verdict.state in (ReadState.EXCLUDED, ReadState.BARRED):
         return f"down #{verdict.why}"
-    return READY if server.is_last_check_valid and verdict.state is not ReadState.UNREACHABLE else ""
+    offer = "drain up" if verdict.has_shorter_log else READY  # a drained server keeps its readers
+    return offer if server.is_last_check_valid and verdict.state is not ReadState.UNREACHABLE else ""

@@ -15,6 +15,7 @@ from services.inspection.survey import survey
 from services.integrations.proxies.login_check import why_check_fails
 from services.sandbox.topology import TopologySpec
 from tests.integration.api.check_command import check, minimal_settings
+from tests.integration.rewind.crashes import frozen
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.mysql.servers import Stage, mariadb_or_skip
 from tests.support.nodes.node import orchestray
@@ -129,6 +130,22 @@ def test_the_plan_and_the_template_arrive_at_checks_that_never_fail_a_login(mysq
                 replicas[0].kill()
                 cluster.until(lambda: re.search(rf"readers/\S+_{replicas[0].port} is DOWN", proxy.log_text))
                 assert {target(cluster, port) for _ in range(4)} == {replicas[1].port}
+        finally:
+            proxy.stop()
+
+
+@pytest.mark.long
+def test_the_agent_takes_out_a_hung_replica_whose_port_is_open(server_binary, tmp_path):
+    with self_healing_cluster(server_binary) as cluster:
+        cluster.start_node(InstancePollSeconds=1, **agent_settings()).wait_settled()
+        (_, hung, other), proxy = cluster.servers, LocalHAProxy(tmp_path, printed(cluster).stdout)
+        try:
+            port, both = proxy.ports[3309], {hung.port, other.port}
+            cluster.until(lambda: {target(cluster, port) for _ in range(4)} == both)
+            with frozen(hung):
+                cluster.until(lambda: re.search(rf"readers/\S+_{hung.port} is DOWN.*hung", proxy.log_text))
+                assert {target(cluster, port) for _ in range(4)} == {other.port}
+            cluster.until(lambda: {target(cluster, port) for _ in range(4)} == both)
         finally:
             proxy.stop()
 

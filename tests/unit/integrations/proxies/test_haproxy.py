@@ -18,6 +18,7 @@ from services.node.haproxy_agent import HAProxyAgent
 from tests.unit.api.app_client import memory_node
 from tests.unit.api.memory_node import ALONE, R1, M, master, replica, snapshot
 
+SILENT_FIELDS = {"last_check_outcome": CheckOutcome.SILENT}
 UNREACHABLE_FIELDS = {"last_check_outcome": CheckOutcome.UNREACHABLE}
 STOPPED_FIELDS = {"receiver_state": ThreadState.STOPPED}
 LOGGING_FIELDS = {"log_bin_enabled": True, "log_replica_updates_enabled": True, "gtid_mode": "ON"}
@@ -67,6 +68,9 @@ def _response(line: str, of_master: dict, of_replica: dict) -> str:
         (f"reader {R1} orders", {}, {"is_downtimed": True}, "down #downtimed"),
         (f"reader {R1} orders", {}, STOPPED_FIELDS, "down #not replicating"),
         (f"reader {R1} orders", UNREACHABLE_FIELDS, STOPPED_FIELDS, ""),
+        (f"reader {R1} orders", {}, UNREACHABLE_FIELDS, ""),
+        (f"reader {R1} orders", {}, SILENT_FIELDS, "down #hung"),
+        (f"reader {R1} orders", SILENT_FIELDS, SILENT_FIELDS, ""),
         (f"binlog {M} orders", UNREACHABLE_FIELDS, {}, "down #the master"),
         (f"binlog {ALONE} orders", {}, {}, "down #not a replica"),
         *(
@@ -75,6 +79,7 @@ def _response(line: str, of_master: dict, of_replica: dict) -> str:
                 ({}, {}, "ready up"),
                 ({}, {"replication_lag_seconds": 900}, "ready up"),
                 ({}, UNREACHABLE_FIELDS, ""),
+                ({}, SILENT_FIELDS, "down #hung"),
                 (UNREACHABLE_FIELDS, STOPPED_FIELDS, ""),
                 ({}, STOPPED_FIELDS, "down #not replicating"),
                 ({}, {"unverified_tables": "app.t"}, "down #has unverified tables"),
