@@ -34,6 +34,7 @@ from services.registrations.servers import (
     RegisterUnresolve,
 )
 from services.registrations.tags_and_pools import PutAttribute, SetClusterAlias
+from services.store.attribute_records import is_own_attribute
 
 __all__ = ["changes", "here", "reads"]
 
@@ -227,5 +228,5 @@ async def put_attribute(call: ToCall, host: str, attribute: str, value: str) -> 
 async def attributes_named(call: ToCall, attribute: str) -> Response:
     """List the hosts that have an attribute, with its values."""
     wanted = call.query("valueMatch")
-    entries = await call.node.store.attributes.named(attribute.strip())
+    entries = () if is_own_attribute(attribute) else await call.node.store.attributes.named(attribute.strip())
     return json_reply([attribute_to_wire(entry) for entry in entries if wanted in entry.value])

@@ -15,11 +15,11 @@ from services.model.records.registrations import HostAttribute
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
+from services.store.attribute_records import CLUSTER_ALIAS
 from services.store.store import Store
 
 __all__ = ["ClusterAliases", "alias_conflicts", "alias_warnings"]
 
-_ATTRIBUTE = "cluster-alias"
 _SAVE_BATCH_SIZE = 50
 
 
@@ -38,7 +38,7 @@ class ClusterAliases:
 
     async def read(self) -> None:
         """Load the aliases from the store. Raises StoreError."""
-        saved = await self._store.attributes.named(_ATTRIBUTE)
+        saved = await self._store.attributes.named(CLUSTER_ALIAS)
         self._saved = {attribute.hostname: attribute.value for attribute in saved}
         self._current = dict(self._saved)
 
@@ -67,7 +67,9 @@ class ClusterAliases:
             await self._save(cluster_id, "")
 
     async def _save(self, cluster_id: str, alias: str) -> None:
-        attribute = HostAttribute(hostname=cluster_id, name=_ATTRIBUTE, value=alias, submitted_at=utc_now())
+        attribute = HostAttribute(
+            hostname=cluster_id, name=CLUSTER_ALIAS, value=alias, submitted_at=utc_now()
+        )
         await self._store.attributes.put(attribute)
         self._saved[cluster_id] = alias
 

@@ -19,6 +19,7 @@ from services.registrations.request import (
     checked_text,
     checked_word,
 )
+from services.store.attribute_records import is_own_attribute
 
 __all__ = ["PutAttribute", "PutTag", "RemoveTag", "SetClusterAlias", "SubmitPool"]
 
@@ -110,6 +111,10 @@ class PutAttribute(Request[None]):
     value: str
 
     async def carry_out(self, context: RequestContext) -> None:
+        if is_own_attribute(self.name):
+            raise RefusedError(
+                f"the attribute {self.name.strip()} holds orchestray's own records: choose another name"
+            )
         attribute = HostAttribute(
             hostname=checked_host(self.hostname),
             name=checked_word(self.name, "the attribute's name"),

@@ -10,11 +10,22 @@ import msgspec
 
 from services.host.times import utc_now
 from services.model.records.declined_repair import DeclinedRepair
+from services.model.records.exposure import Exposure
 from services.model.records.registrations import HostAttribute
 from services.model.records.replication_logins import LoginHistory, LoginTest
+from services.model.tags import EXPOSED_READERS
 from services.store.store import Store
 
-__all__ = ["DECLINED_REPAIRS", "LOGIN_HISTORIES", "LOGIN_TESTS", "TOKEN_REVOCATIONS", "AttributeRecords"]
+__all__ = [
+    "CLUSTER_ALIAS",
+    "DECLINED_REPAIRS",
+    "EXPOSURES",
+    "LOGIN_HISTORIES",
+    "LOGIN_TESTS",
+    "TOKEN_REVOCATIONS",
+    "AttributeRecords",
+    "is_own_attribute",
+]
 
 T = TypeVar("T")
 
@@ -47,3 +58,14 @@ LOGIN_TESTS = AttributeRecords("replication-login-test", LoginTest)
 DECLINED_REPAIRS = AttributeRecords("declined-repair", DeclinedRepair)
 TOKEN_REVOCATIONS = AttributeRecords("tokens-revoked", int)
 """By owner, the Unix time up to which access tokens are revoked."""
+EXPOSURES = AttributeRecords(EXPOSED_READERS, Exposure)
+CLUSTER_ALIAS = "cluster-alias"
+"""Its value is plain text."""
+
+_RECORDS = (LOGIN_HISTORIES, LOGIN_TESTS, DECLINED_REPAIRS, TOKEN_REVOCATIONS, EXPOSURES)
+_OWN_NAMES = frozenset({CLUSTER_ALIAS, *(records.name for records in _RECORDS)})
+
+
+def is_own_attribute(name: str) -> bool:
+    """Return whether the name is that of orchestray's own records, which the API must not expose."""
+    return name.strip().lower() in _OWN_NAMES

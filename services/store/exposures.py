@@ -14,19 +14,18 @@ from services.model.records.exposure import Exposure
 from services.model.records.recoveries import AuditEntry
 from services.model.records.registrations import InstanceTag
 from services.model.tags import EXPOSED_READERS
-from services.store.attribute_records import AttributeRecords
+from services.store.attribute_records import EXPOSURES
 from services.store.store import Store
 
 __all__ = ["add_exposure", "read_exposures"]
 
-_EXPOSURES = AttributeRecords(EXPOSED_READERS, Exposure)
 _MAX_NAMES, _MAX_GTID_SETS = 100, 10
 """These keep the details within a TEXT column."""
 
 
 async def read_exposures(store: Store, tagged: Collection[InstanceKey]) -> tuple[Exposure, ...]:
     """Return the exposures of these servers, which have the tag. Raises StoreError."""
-    found = (await _EXPOSURES.read(store)).values() if tagged else ()
+    found = (await EXPOSURES.read(store)).values() if tagged else ()
     return tuple(exposure for exposure in found if exposure.server in tagged)
 
 
@@ -42,6 +41,6 @@ async def add_exposure(store: Store, new: Exposure, at: str) -> None:
     )
     if merged in parts[1:]:
         return
-    await _EXPOSURES.put(store, str(key), merged)
+    await EXPOSURES.put(store, str(key), merged)
     audit = AuditEntry(at=at, type=EXPOSED_READERS, instance=key, message=merged.reason)
     await store.tags.put(InstanceTag(key=key, name=EXPOSED_READERS, value=""), audit)

@@ -11,6 +11,7 @@ import pytest
 
 from services.host.times import add_seconds, seconds_until, utc_now
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.registrations import HostAttribute
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.store.clusters import StoredCluster
 from services.store.store import Store
@@ -446,3 +447,23 @@ async def test_the_caller_is_in_the_audit(tmp_path: Path) -> None:
         reply = await http.get("/api/tag/orders-2/3306?tag=new", auth=("dba", "pw"))
         assert reply.status_code == 200
         assert await audit_entries(node.store) == [("put-instance-tag", R1, "new=, by dba from 127.0.0.1")]
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "tokens-revoked",
+        "replication-logins",
+        "replication-login-test",
+        "declined-repair",
+        "exposed-readers",
+        "cluster-alias",
+    ],
+)
+async def test_the_nodes_own_records_cannot_be_read_or_written_as_attributes(node, http, name):
+    own = HostAttribute(hostname="dba", name=name, value="1", submitted_at=utc_now())
+    await node.store.attributes.put(own)
+    for spelling in (name, f"{name}%20"):
+        assert await get_json(http, f"host-attribute/attr/{spelling}") == []
+        assert "own records" in (await http.get(f"/api/host-attribute/dba/{spelling}/0")).text
+    assert await node.store.attributes.named(name) == (own,)
