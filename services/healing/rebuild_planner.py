@@ -69,6 +69,7 @@ class RebuildPlanner:
             master=self.view.cluster.master_key,
             donor=donor,
             has_hook=bool(settings.RebuildProcesses),
+            runs_template=any("mariadb-rebuild" in str(hook) for hook in settings.RebuildProcesses),
             is_automatic=deletion.is_automatic and not deletion.has_begun,
             accepts_loss=deletion.accepts_loss,
         )

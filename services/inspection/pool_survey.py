@@ -1,4 +1,4 @@
-"""Tells ``orchestray check`` which servers could not be fenced while their thread pool is full."""
+"""Tells ``orchestray check`` which servers could not be polled or fenced while their thread pool is full."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from services.model.versions import Version
 from services.mysql.admin_port import AdminPort
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, MySQLError
-from services.mysql.privileges import SHOW_GRANTS, account_of
+from services.mysql.privileges import SHOW_GRANTS, account_of, is_granted
 from services.policies.polling import login
 
 __all__ = ["pool_problems"]
@@ -23,6 +23,8 @@ _SECONDS = 5.0
 _POOLS = ("pool-of-threads", "loaded-dynamically")
 """The values of ``thread_handling`` on MariaDB and Percona Server, and with MySQL Enterprise's plugin."""
 _NEEDS_PRIVILEGE = 1227
+_PRIORITY, _PRIORITY_SINCE = "TP_CONNECTION_ADMIN", (8, 0, 31)
+_LIMIT = "SHOW GLOBAL VARIABLES LIKE 'thread_pool_max_transactions_limit'"
 _RISK = "while the pool is full, a master looks dead, is replaced without being fenced, and can still commit"
 
 
@@ -35,9 +37,38 @@ async def pool_problems(servers: Sequence[Instance], settings: Settings) -> list
         if obstacle is not None and len(servers) > 1:
             found.setdefault(obstacle, []).append(server.key)
     return [
-        Advice(f"the thread pool of {name_list(keys)} {obstacle.cause}: {_RISK}", obstacle.fix)
-        for obstacle, keys in found.items()
+        *(
+            Advice(f"the thread pool of {name_list(keys)} {obstacle.cause}: {_RISK}", obstacle.fix)
+            for obstacle, keys in found.items()
+        ),
+        *await _priority_problems(polled, login(settings)),
     ]
+
+
+async def _priority_problems(servers: Sequence[Instance], credentials: Login) -> list[Advice]:
+    """MySQL's own pool limits the running transactions, and exempts only an account with this privilege."""
+    accounts = await asyncio.gather(*(_limited_account(server, credentials) for server in servers))
+    keys = [server.key for server, account in zip(servers, accounts, strict=True) if account]
+    return [
+        Advice(
+            f"the thread pool of {name_list(keys)} queues orchestray behind the clients, so a pile-up on a "
+            "lock makes the server look unreachable",
+            f"on the master: GRANT {_PRIORITY} ON *.* TO {account}",
+        )
+        for account in sorted(set(filter(None, accounts)))
+    ]
+
+
+async def _limited_account(server: Instance, credentials: Login) -> str:
+    if server.is_mariadb:
+        return ""
+    try:
+        async with await Connection.open(server.key, credentials, timeout=_SECONDS) as connection:
+            limits, grants = await connection.query(f"{_LIMIT}; {SHOW_GRANTS}", timeout=_SECONDS)
+    except MySQLError:
+        return ""
+    is_known = Version.parse(server.version).numbers >= _PRIORITY_SINCE
+    return account_of(grants) if limits and is_known and not is_granted(_PRIORITY, grants) else ""
 
 
 async def _obstacle(server: Instance, credentials: Login) -> Advice | None:

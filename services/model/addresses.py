@@ -43,8 +43,16 @@ def is_loopback(host: str) -> bool:
 def is_allowed(address: str, networks: tuple[str, ...]) -> bool:
     """Return whether an IP address is in one of the networks. An empty list allows every address."""
     return not networks or any(
-        _unmapped_address(address) in ipaddress.ip_network(network, strict=False) for network in networks
+        _unmapped_address(address) in _unmapped_network(network) for network in networks
     )
+
+
+def _unmapped_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+    network = ipaddress.ip_network(text, strict=False)
+    first = _unmapped_address(str(network.network_address))
+    if first.version == network.version:
+        return network
+    return ipaddress.ip_network((first, network.prefixlen - network.max_prefixlen + first.max_prefixlen))
 
 
 def _unmapped_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
@@ -84,6 +84,8 @@ async def _mariadb_request(connection: Connection, wanted: MariadbGtidSet) -> Du
     setup = _MARIADB_SETUP
     # Given the GTID that precedes the first wanted transaction, the server can skip ahead within the file.
     (source, intervals), *others = wanted.intervals().items()
+    if others and file.endswith(INNODB_BINLOG_SUFFIX):  # it can only be read from a GTID onwards
+        raise DumpError("with binlog_storage_engine = innodb, those of several origins cannot be read")
     previous = f"{source.domain}-{source.server}-{intervals[0][0] - 1}"
     if not others and not before.contains(MariadbGtidSet.parse(previous)):
         ((row,),) = await connection.query("SELECT @@gtid_binlog_pos AS pos", timeout=_STATEMENT_SECONDS)

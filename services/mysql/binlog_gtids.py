@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 
 from services.host.timeouts import wait_for
+from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
@@ -58,7 +59,7 @@ async def locate_in_binary_logs(
 
 async def _locate(server: PolledServer, wanted: TransactionSet) -> tuple[str, ...]:
     connection, mariadb = server.connection, isinstance(wanted, MariadbGtidSet)
-    starts = await binlog_start_gtids(connection, mariadb=mariadb)
+    starts = await _known_starts(connection, mariadb=mariadb)
     purged, executed = (
         ("''", "@@gtid_binlog_state") if mariadb else ("@@gtid_purged", "@@global.gtid_executed")
     )
@@ -73,7 +74,14 @@ async def _locate(server: PolledServer, wanted: TransactionSet) -> tuple[str, ..
 async def read_binlog_start_gtids(server: Instance, login: Login) -> list[TransactionSet]:
     """Return the transactions that precede each binary log, oldest first. Raises MySQLError."""
     async with await Connection.open(server.key, login, timeout=_STATEMENT_SECONDS) as connection:
-        return [start for _, start in await binlog_start_gtids(connection, mariadb=server.is_mariadb)]
+        return [start for _, start in await _known_starts(connection, mariadb=server.is_mariadb)]
+
+
+async def _known_starts(connection: Connection, *, mariadb: bool) -> list[tuple[str, TransactionSet]]:
+    starts = await binlog_start_gtids(connection, mariadb=mariadb)
+    if starts and starts[0][0].endswith(INNODB_BINLOG_SUFFIX):
+        raise MySQLError(connection.key, "binlog_storage_engine = innodb does not show which file has a GTID")
+    return starts
 
 
 async def binlog_start_gtids(connection: Connection, *, mariadb: bool) -> list[tuple[str, TransactionSet]]:

@@ -138,7 +138,7 @@ def is_granted(name: str, grants: Iterable[Mapping[str, Any]]) -> bool:
 
 def sees_all_tables(grants: Sequence[Mapping[str, Any]]) -> bool:
     """Return whether the account can see every table in information_schema.TABLES."""
-    has_exceptions = any(text.startswith("REVOKE") for text in _grant_texts(grants))
+    has_exceptions = any(text.startswith(("REVOKE", "DENY")) for text in _grant_texts(grants))
     return not has_exceptions and any(is_granted(name, grants) for name in _SEE_TABLES)
 
 

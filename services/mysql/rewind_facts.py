@@ -127,7 +127,7 @@ async def _read_tables(
             _text(kinds[name][0]["kind"]),
             {_text(column["name"]).lower(): _text(column["type"]) for column in own},
             has_key,
-            tuple(_expression(row, is_escaped=release >= (8,)) for row in formulas),
+            tuple(_expression(row, is_escaped=release >= (8,), is_mariadb=mariadb) for row in formulas),
             has_unsupported_type=any(_UNSUPPORTED_TYPE.search(_text(column["whole"])) for column in own),
             has_unlogged_columns=omits_generated and bool(formulas or name in hashed),
             sql_modes=frozenset(variables["sql_mode"].split(",")).intersection(COMPUTING_MODES),
@@ -135,14 +135,14 @@ async def _read_tables(
     return tables
 
 
-def _expression(row: Row, *, is_escaped: bool) -> Expression:
+def _expression(row: Row, *, is_escaped: bool, is_mariadb: bool) -> Expression:
     """Undo what MySQL 8 does to the text: it escapes it once more, and encodes it as UTF-8 twice."""
     text = _text(row["formula"])
     if is_escaped:
         text = re.sub(r"\\([\\'])", r"\1", text)
         with suppress(UnicodeError):
             text = text.encode("latin-1").decode()
-    return Expression(text, _text(row["type"]))
+    return Expression(text, _text(row["type"]), is_mariadb)
 
 
 async def _file_sizes(connection: Connection, view: str) -> Counter[tuple[str, ...]]:

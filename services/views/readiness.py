@@ -185,6 +185,10 @@ def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -
         or outlook.supposed.durability_policy != "unmanaged"
     ):
         return
+    if master.has_innodb_binlog:
+        fix = "remove that option, which needs a restart and new binary logs (docs/reference/versions.md)"
+        yield ReadinessIssue(f"a failover can lose acknowledged writes: {issues[0].text}", (fix,))
+        return
     without = [server for server in (master, *replicas) if not server.semi_sync_available]
     fixes = [f"on {server.key}: {_install_plugins_sql(server)}" for server in without]
     # Enable semi-sync on the replicas first, or the master's commits would hang.

@@ -7,6 +7,7 @@ from dataclasses import replace
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
+from services.changes.steps.binary_log_reset import reset_binary_logs
 from services.changes.steps.relay_logs import executed_on
 from services.changes.steps.single_transactions import inject_empty
 from services.model.gtid import GtidSet
@@ -75,7 +76,7 @@ async def _remove_from_state(
                 return  # an earlier attempt has succeeded
             raise StepFailedError(step, f"its GTID state has changed to {state} meanwhile: try again")
         setting = f"SET GLOBAL gtid_binlog_state = {quoted_text(','.join(ordered_gtids(kept)))}"
-        await session.act(dialect.wipe_binary_logs, setting, step=number, timeout=env.timing.stop)
+        await reset_binary_logs(step, session, setting, env.timing.stop)
     finally:
         if step.threads.has_applier:
             await session.act(dialect.start_applier, step=number)

@@ -14,15 +14,15 @@ from dataclasses import dataclass
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.client_sessions import kill_client_sessions, kill_dump_threads
+from services.changes.steps.binary_log_reset import reset_binary_logs
+from services.changes.steps.client_sessions import kill_client_sessions
 from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.model.gtid_text import parse_gtids
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.plurals import name_list
 from services.model.transactions import TransactionSet
 from services.mysql.binlog_dump import DumpError, dump_tail
 from services.mysql.connection import Connection, Login
-from services.mysql.errors import LostError, MySQLError, StatementError
+from services.mysql.errors import LostError, MySQLError
 from services.mysql.literals import quoted_text
 from services.mysql.rewind_facts import count_open_transactions, read_rewind_facts
 from services.mysql.row_events import ParsedLog, parse_transactions, undo_statements
@@ -51,8 +51,6 @@ _POLL_SECONDS = 0.15
 _PACKET_BYTES = 2**19
 _GUARD_BYTES = 1024
 """An upper bound on what a session adds to each statement."""
-_BINLOG_IN_USE = 4243
-_READER_EXIT_SECONDS = 0.005
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +207,7 @@ async def reset_position(step: Step, env: Environment) -> None:
         setting = f"SET GLOBAL gtid_purged = {quoted_text(kept.single_line())}"
         if isinstance(kept, MariadbGtidSet):  # it takes the last entry for its position
             setting = f"SET GLOBAL gtid_binlog_state = {quoted_text(','.join(ordered_gtids(kept)))}"
-        await _reset_binary_logs(step, session, setting, env.timing.stop)
+        await reset_binary_logs(step, session, setting, env.timing.stop)
     finally:
         with suppress(MySQLError):  # a lost session has released it
             await session.read("UNLOCK TABLES")
@@ -220,23 +218,3 @@ async def reset_position(step: Step, env: Environment) -> None:
         raise StepFailedError(
             step, f"it has {logged.single_line()} after the reset, instead of {kept.single_line()}"
         )
-
-
-async def _reset_binary_logs(step: Step, session: FencedSession, setting: str, seconds: float) -> None:
-    """MariaDB after 11.8 refuses both statements while the logs are read, and a reader may reconnect."""
-    number, deadline = str(step.number), time.monotonic() + seconds
-    while True:
-        try:
-            await session.act(session.dialect.wipe_binary_logs, setting, step=number, timeout=_WORK_SECONDS)
-        except StatementError as error:
-            if not session.dialect.mariadb or error.errno != _BINLOG_IN_USE:
-                raise
-        else:
-            return
-        readers = await kill_dump_threads(session, step=number)
-        if time.monotonic() > deadline:
-            names = name_list(readers) or "another session"
-            raise StepFailedError(
-                step, f"its binary logs cannot be reset while {names} reads them: stop that"
-            )
-        await asyncio.sleep(_READER_EXIT_SECONDS)

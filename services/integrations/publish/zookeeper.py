@@ -7,7 +7,7 @@ import contextlib
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, TypeVar
 
@@ -81,11 +81,12 @@ class ZooKeeper:
             raise KeyValueError(f"is unreachable: {str(error) or type(error).__name__}") from None
 
     def _login_options(self) -> dict[str, Any]:
-        from kazoo.security import make_acl, make_digest_acl
+        from kazoo.security import make_acl
 
         if not self._user:
             return {}
-        acl = [make_digest_acl(self._user, self._password, all=True), make_acl("world", "anyone", read=True)]
+        # With the scheme `auth`, the server hashes the login with its own digestAlg.
+        acl = [make_acl("auth", "", all=True), make_acl("world", "anyone", read=True)]
         return {"auth_data": [("digest", f"{self._user}:{self._password}")], "default_acl": acl}
 
     def _discard_client(self) -> None:
@@ -136,9 +137,23 @@ def _walk(client: Any, wait: Wait, path: str) -> Iterator[tuple[str, str]]:
     try:
         permissions = client.get_acls_async(path) if client.default_acl else None
         value, _ = wait(client.get_async(path))
-        if permissions is None or wait(permissions)[0] == client.default_acl:
+        if permissions is None or _is_protected(wait(permissions)[0], client):
             yield path.lstrip("/"), (value or b"").decode(errors="replace")
         for name in wait(client.get_children_async(path)):
             yield from _walk(client, wait, f"{path.rstrip('/')}/{name}")
     except NoNodeError:
         return
+
+
+def _is_protected(acl: Sequence[Any], client: Any) -> bool:
+    """Return whether only our login can write. The server shows `x` for the hash to any other."""
+    ((_, login),), (own, everyone) = client.auth_data, client.default_acl
+    rest = [entry for entry in acl if entry != everyone]
+    if len(acl) != len(client.default_acl) or len(rest) != 1:
+        return False
+    user, _, digest = rest[0].id.id.partition(":")
+    return (rest[0].perms, rest[0].id.scheme, user) == (
+        own.perms,
+        "digest",
+        login.partition(":")[0],
+    ) and digest != "x"

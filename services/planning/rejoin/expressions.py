@@ -21,6 +21,7 @@ class Expression:
     text: str
     column_type: str = ""
     """The DATA_TYPE of the generated column, or "" for a functional index."""
+    is_mariadb: bool = False
 
 
 class _Kind(Flag):
@@ -164,6 +165,8 @@ class _Reader:
     def _read_call(self, name: str, depth: int) -> _Kind:
         own = _kind_of_word(name) if name and name not in _FUNCTIONS else _Kind.PLAIN
         if name == "default" or (name == "date_format" and _LOCALIZED.search(self._expression.text)):
+            raise _DependencyError(name.upper())
+        if name.startswith("regexp_") and self._expression.is_mariadb:  # they obey default_regex_flags
             raise _DependencyError(name.upper())
         arguments = self.read_arguments(depth + 1)
         if name in _DATE_FUNCTIONS:

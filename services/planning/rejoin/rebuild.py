@@ -77,6 +77,8 @@ class RebuildRequest:
     master: InstanceKey
     donor: InstanceKey = NO_KEY
     has_hook: bool = False
+    runs_template: bool = False
+    """Whether the hook is the shipped script."""
     is_automatic: bool = False
     accepts_loss: bool = False
     trusts_polled_grants: bool = False
@@ -100,6 +102,7 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
                 "restart it;"
             )
         donor = _choose_donor(replace(request, has_hook=by_hook), target, master, servers)
+        _check_script(donor, request)
         try:
             after = steps_after_copy(target, master, servers, rules, target.sql_delay_seconds)
         except UnknownAccountError as error:
@@ -297,6 +300,14 @@ def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
                 "a unique server_id in its option file, and restart it"
             )
     return not is_member
+
+
+def _check_script(donor: Instance, request: RebuildRequest) -> None:
+    if donor.has_innodb_binlog and (request.runs_template or not request.has_hook):
+        raise MoveRefusedError(
+            f"{donor.key} has binlog_storage_engine = innodb, which the script mariadb-rebuild does not "
+            "support: set RebuildProcesses to a script of your own, under another name"
+        )
 
 
 def _has_clone(server: Instance) -> bool:

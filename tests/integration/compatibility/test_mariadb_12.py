@@ -7,6 +7,7 @@ import json
 import re
 import threading
 from contextlib import contextmanager, nullcontext, suppress
+from functools import partial
 
 import pymysql
 import pytest
@@ -16,8 +17,11 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.event_scheduler import disable_events
 from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.model import instance
+from services.model.mariadb_gtid import MariadbGtidSet
+from services.mysql import binlog_gtids
 from services.mysql.connection import Connection
 from services.mysql.errors import StatementError
+from services.mysql.login import Login
 from services.sandbox.topology import TopologySpec
 from tests.integration.api.check_command import minimal_settings
 from tests.integration.rewind.lone_server import lone_server
@@ -170,7 +174,7 @@ async def test_the_events_of_a_rebuilt_server_are_disabled(lone):
 
 
 @contextmanager
-def reconnecting_reader(server):
+def reconnecting_reader(server, account):
     """Read the binary log as a registered replica, and connect again 20 ms after being killed."""
     stop = threading.Event()
 
@@ -183,7 +187,7 @@ def reconnecting_reader(server):
         while not stop.wait(0.02):
             with (
                 suppress(pymysql.MySQLError, AssertionError),
-                binlog_reader(server, server.account, origin="127.0.0.9", server_id=9, name="127.0.0.9"),
+                binlog_reader(server, account, origin="127.0.0.9", server_id=9, name="127.0.0.9"),
             ):
                 while not stop.wait(0.02) and is_connected():
                     pass
@@ -204,7 +208,7 @@ def test_a_rewind_completes(lone, has_reader):
     position = lone.server.variable("gtid_binlog_pos")
     lone.run("UPDATE t SET v = 2")
     set_highest_level(lone.server)
-    with reconnecting_reader(lone.server) if has_reader else nullcontext():
+    with reconnecting_reader(lone.server, lone.server.account) if has_reader else nullcontext():
         assert not lone.rewind()
     lone.assert_restored()
     assert (lone.server.variable("gtid_slave_pos"), read_only_level(lone.server)) == (position, HIGHEST)
@@ -264,3 +268,45 @@ def test_check_says_that_a_binary_log_in_innodb_prevents_rewinds(make_pair, tmp_
     assert all(
         str(server.key) in refusal and refusal.count(str(server.key)) == 1 for server in topology.servers
     )
+
+
+def test_check_names_a_binary_log_in_innodb_and_gives_no_advice_on_semi_sync(
+    make_pair, tmp_path, monkeypatch, capsys
+):
+    topology, file = make_pair().topology, tmp_path / "orchestray.json"
+    store = {"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "s.db")}
+    file.write_text(json.dumps(minimal_settings(topology, **store)))
+    log = topology.master.query("SHOW MASTER STATUS")[0]["File"]
+    monkeypatch.setattr(instance, "INNODB_BINLOG_SUFFIX", log)
+    check.run(["--config", str(file)])
+    text = capsys.readouterr().out
+    assert "problem: a failover can lose acknowledged writes: binlog_storage_engine is innodb" in text
+    assert "INSTALL PLUGIN" not in text and '"lossless"' not in text
+
+
+async def test_no_file_is_named_for_a_gtid_in_a_binary_log_in_innodb(make_pair, monkeypatch):
+    topology = make_pair().topology
+    master, account = topology.master, topology.accounts.orchestray
+    master.execute(f"GRANT REPLICATION SLAVE ON *.* TO {account.user}")
+    wanted = MariadbGtidSet.parse(master.variable("gtid_binlog_pos"))
+    locate = partial(binlog_gtids.locate_in_binary_logs, master.key, Login(account.user, account.password))
+    assert await locate(wanted, connect_seconds=10)
+    monkeypatch.setattr(binlog_gtids, "INNODB_BINLOG_SUFFIX", master.query("SHOW BINARY LOGS")[0]["Log_name"])
+    with pytest.raises(binlog_gtids.LocateError, match="binlog_storage_engine"):
+        await locate(wanted, connect_seconds=10)
+
+
+async def test_memory_tables_are_reconciled_while_the_binary_log_is_read(make_pair):
+    harness = make_pair()
+    (replica,), user = harness.topology.replicas, harness.topology.accounts.orchestray.user
+    harness.master.execute(
+        "CREATE TABLE app.seen (id INT PRIMARY KEY) ENGINE = MEMORY",
+        f"GRANT SHOW VIEW, REPLICATION SLAVE ON *.* TO {user}",
+    )
+    harness.write(2)
+    wait_until(lambda: replica.variable("gtid_binlog_pos") == harness.master.variable("gtid_binlog_pos"))
+    replica.restart()
+    replica.query("SELECT * FROM app.seen")
+    with reconnecting_reader(replica, harness.topology.accounts.replication):
+        outcome = await run_operation(harness, "reconcile-memory-tables", replica)
+    assert replica.variable("gtid_binlog_state") == harness.master.variable("gtid_binlog_state"), outcome

@@ -73,3 +73,10 @@ def test_the_columns_that_mariadb_11_omits_are_refused_beforehand():
             lone.begin(f"CREATE TABLE t (id INT, {column})")
             lone.run("INSERT INTO t (id) VALUES (1)")
             assert "may omit" in lone.predictions() and "may omit" in lone.refusal()
+
+
+def test_a_regular_expression_is_refused_only_where_it_obeys_the_session(lone):
+    if lone.server.variable("version").startswith("5."):
+        pytest.skip("this server lacks the feature")
+    change_rows(lone, "g VARCHAR(80) AS (REGEXP_REPLACE(s, 'a', 'b')), KEY (g)")
+    assert "REGEXP_REPLACE" in lone.refusal() if lone.is_mariadb else not lone.predictions()

@@ -10,6 +10,7 @@ import pytest
 from tests.integration.routine.routine_jobs import restart_all, rolling_restart, starts_of
 from tests.support.changes.dba_actions import commit, run_command
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.mysql.servers import mariadb_or_skip
 from tests.support.nodes.node import orchestray
 from tests.support.outside.on_call import SETTINGS, on_call
 
@@ -153,3 +154,14 @@ def test_other_errant_transactions_are_never_reconciled(cluster, statement):
     shown = orchestray("show", "shop", "-U", cluster.node.url).stdout
     assert "ErrantGTID" in shown and EMPTIED not in shown
     assert "already has errant transactions" in rolling_restart(cluster, FLAG).stderr
+
+
+def test_a_rolling_restart_finishes_where_the_server_does_not_mark_its_statement():
+    with self_healing_cluster(mariadb_or_skip("10.5")) as cluster:
+        for table in TABLES:
+            cluster.servers[0].execute(f"CREATE TABLE {table} (id INT PRIMARY KEY) ENGINE = MEMORY")
+        cluster.synchronise()
+        cluster.start_node(**SETTINGS).wait_settled()
+        cluster.supervise()
+        restart_all(cluster, FLAG)
+        assert_no_fault_remains(cluster)

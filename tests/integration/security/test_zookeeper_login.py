@@ -15,7 +15,9 @@ def pairs_of(cluster):
     return {f"mysql/master/{cluster}": "db1:3306", f"mysql/master/{cluster}/port": "3306"}
 
 
-async def test_only_our_login_changes_old_and_new_keys(tmp_path):
+@pytest.mark.parametrize("algorithm", ["SHA1", "SHA3-256"])
+async def test_only_our_login_changes_old_and_new_keys(tmp_path, monkeypatch, algorithm):
+    monkeypatch.setenv("JAVA_TOOL_OPTIONS", f"-Dzookeeper.DigestAuthenticationProvider.digestAlg={algorithm}")
     with zookeeper(tmp_path) as address:
         anonymous, ours, wrong = (ZooKeeper(address, *login) for login in ((), ("orc", "a"), ("orc", "b")))
         stranger = KazooClient(address)
@@ -33,6 +35,7 @@ async def test_only_our_login_changes_old_and_new_keys(tmp_path):
                         stranger.set(key, b"elsewhere")
                     with pytest.raises((NoAuthError, NotEmptyError)):
                         stranger.delete(key)
+            assert await wrong.read("mysql/master/") == {}, "so that the publisher reports the password"
             for client in (anonymous, wrong):
                 with pytest.raises(KeyValueError, match="ZkUser and ZkPassword"):
                     await client.write(pairs_of("old"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -26,6 +27,7 @@ from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.thread_pool import SMALL_POOL, add_admin_port, admin_port_options, pile_up
 from tests.support.nodes.live_node import live_node
+from tests.support.waiting import wait_until
 from tests.unit.api.memory_node import settings
 
 pytestmark = pytest.mark.long
@@ -195,3 +197,12 @@ async def test_check_names_what_keeps_it_from_mysqls_admin_port(make_topology, m
     harness.master.execute(denied.fix.removeprefix("on the master: "))
     assert await pool_survey.pool_problems(servers, given) == [missing]
     assert AdminPort.of(servers[0]) and not AdminPort.of(replace(servers[0], ip_address="192.0.2.1"))
+
+
+def test_check_asks_for_the_privilege_that_bypasses_mysqls_own_pool(make_topology, tmp_path):
+    topology = make_topology(replicas=1, options={"plugin-load": "thread_pool.so"}, semi_sync=None)
+    if not topology.master.query("SHOW VARIABLES LIKE 'thread_pool_size'"):
+        pytest.skip("this build of MySQL has no thread pool")
+    (grant,) = re.findall("GRANT TP_CONNECTION_ADMIN .*", check(tmp_path, minimal_settings(topology))[1])
+    topology.master.execute(grant)
+    wait_until(lambda: "TP_CONNECTION_ADMIN" not in check(tmp_path, minimal_settings(topology))[1], 20)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.model.addresses import is_address, is_loopback
+from services.model.addresses import is_address, is_allowed, is_loopback
 
 
 @pytest.mark.parametrize(
@@ -29,3 +29,9 @@ def test_ip_addresses_are_distinguished_from_host_names() -> None:
         False,
         False,
     ]
+
+
+@pytest.mark.parametrize("network", ["::ffff:10.0.0.5", "::ffff:10.0.0.0/120", "10.0.0.0/24"])
+@pytest.mark.parametrize("prefix", ["", "::ffff:"])
+def test_an_allowed_network_matches_in_either_notation(network, prefix):
+    assert is_allowed(f"{prefix}10.0.0.5", (network,)) and not is_allowed(f"{prefix}10.0.1.5", (network,))

@@ -270,3 +270,10 @@ def test_each_limitation_of_clone_is_reported(target, donor, uncloned, problem):
     catalogs = Catalog(key=key("a"), **target), Catalog(**{"key": key("m"), **donor})
     found = list(clone_problems(*catalogs, uncloned, is_donor_master=True))
     assert len(found) == bool(problem) and all(problem in text for text in found)
+
+
+@pytest.mark.parametrize(("runs_template", "is_refused"), [(True, True), (False, False)])
+def test_the_shipped_script_is_refused_for_a_binary_log_in_innodb(runs_template, is_refused):
+    log = {"self_coordinates": BinlogCoordinates("binlog-000002.ibb", 4)}
+    plan = rebuild_plan(master(**log), running("a", **log), has_hook=True, runs_template=runs_template)
+    assert (isinstance(plan, Refusal) and "binlog_storage_engine" in plan.reason) is is_refused, plan
