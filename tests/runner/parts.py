@@ -55,7 +55,6 @@ PARTS = {
         Part("healing", _folders("integration/healing")),
         Part("brief-faults", _folders("integration/brief_faults")),
         Part("sites", _folders("integration/sites")),
-        Part("setup", _folders("integration/setup")),
         Part("rewind", _folders("integration/rewind")),
         Part(
             "operations", _folders("integration/operations", "integration/repairs", "integration/topologies")

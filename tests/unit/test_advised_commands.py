@@ -149,6 +149,8 @@ def subcommand_error(monkeypatch, capsys) -> Callable[..., str]:
             real_error(parser, message)
 
     monkeypatch.setattr(argparse.ArgumentParser, "parse_args", lambda *args: accept(real_parse(*args)))
+    mixed = argparse.ArgumentParser.parse_intermixed_args
+    monkeypatch.setattr(argparse.ArgumentParser, "parse_intermixed_args", lambda *args: accept(mixed(*args)))
     monkeypatch.setattr(argparse.ArgumentParser, "error", error)
     for module in ("show", "raft", "client.main"):  # these have parsers of their own
         monkeypatch.setattr(f"api.cli.{module}.choose_api", accept)

@@ -41,7 +41,7 @@ def write_file(path: Path, content: bytes, *, like: Path | None = None) -> None:
 @contextmanager
 def locked_folder(path: Path) -> Iterator[None]:
     """Create the configuration's folder, and keep a second run from changing it."""
-    if not path.exists():
+    if is_new := not path.exists():
         path.mkdir(mode=0o750, parents=True)
         if (group := _service_group()) is not None:
             os.chown(path, -1, group)
@@ -53,7 +53,11 @@ def locked_folder(path: Path) -> Iterator[None]:
             fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise SetupError(f"another `orchestray setup` is using {path}: wait until it has ended") from None
-        yield
+        try:
+            yield
+        finally:
+            if is_new and not any(path.iterdir()):
+                path.rmdir()
 
 
 @contextmanager
