@@ -9,9 +9,10 @@ from actors.leadership import Lead, LeaderClock
 from actors.spec import NodeSpec
 from services.config import LoadedConfiguration
 from services.host.clock import boottime
+from services.host.memory_kills import MemoryKills
 from services.host.times import utc_now
 from services.leadership.raft.from_settings import raft_config
-from services.leadership.raft.status import CANDIDATE, Member, MemberStatus
+from services.leadership.raft.status import CANDIDATE, WAITING_FOR_LEADER, Member, MemberStatus
 from services.model.node_fault import STORE, NodeFault
 from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.store.backend import backend_of
@@ -35,6 +36,7 @@ class StatusTracker:
         self._spec = spec
         self._configuration = configuration
         self._clock = clock
+        self._memory_kills = MemoryKills()
         self._lead = Lead()
         self._lead_at = boottime()  # gives the Leader actor time to start
         self._leader_known_at = self._lead_at  # when a leader was last known
@@ -76,6 +78,8 @@ class StatusTracker:
         since = boottime() - self._leader_known_at
         if since < _NO_LEADER_SECONDS:
             return ""
+        if raft is not None and WAITING_FOR_LEADER in raft.notes:
+            return "; ".join(raft.notes)
         why = f" ({'; '.join(raft.notes)})" if raft and raft.notes else ""
         return f"no acting node for {since:.0f} s: a failed master would not be recovered{why}"
 
@@ -104,7 +108,8 @@ class StatusTracker:
         if self._lead.raft is not None and self._is_leader_actor_reporting:
             return self._lead.raft
         config = raft_config(settings)
-        problem = "the raft member is not reporting its status: it is starting, or the host is overloaded"
+        cause = self._memory_kills.recent_problem() or "it is starting, or the host is overloaded"
+        problem = f"the raft member is not reporting its status: {cause}"
         return MemberStatus(
             bind=str(config.bind),
             advertise=config.node_id,
@@ -127,6 +132,10 @@ class StatusTracker:
             problems = [problem]
         if not problems and raft is not None and (problem := self._why_unready(raft)):
             problems = [problem]
+        if killed := self._memory_kills.recent_problem():
+            warnings = (*warnings, killed)
+            if problems and not any(killed in known for known in problems):
+                problems = [*problems, killed]
         backend = backend_of(self._configuration().settings).endpoint
         me = NodeIdentity(
             hostname=self._spec.hostname,

@@ -24,8 +24,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-__all__ = ["serve"]
+__all__ = ["PROCESS_NAME", "become_orphan", "serve"]
 
+PROCESS_NAME = "orchestray-fork"
+"""The name of the server under ``orchestray serve``, and of each child until Ray renames it."""
 _PRELOADED = (
     "ray._private.workers.default_worker",
     "actors.gateway.gateway_actor",
@@ -67,10 +69,22 @@ def serve(listener: socket.socket, owner: int) -> None:
         _run_command(request)
 
 
+def become_orphan() -> None:
+    """Continue in a child that ``orchestray serve`` adopts, so that it can log a signal that kills it."""
+    with contextlib.suppress(OSError):  # if the fork fails, this process does the work itself
+        if os.fork() != 0:
+            os._exit(0)
+
+
 def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None:
     """Accept requests and fork. Return the request in each child, and None when the server must exit."""
+    from actors.processes.launch import SOCKET_VARIABLE
     from services.host.signals import open_pidfd
 
+    is_supervised = SOCKET_VARIABLE in os.environ  # only the head of `serve` sets it
+    if is_supervised:
+        with contextlib.suppress(OSError):
+            Path("/proc/self/comm").write_text(PROCESS_NAME)
     pidfd = open_pidfd(owner)
     owner_fds, pause = ([], _OWNER_CHECK_SECONDS) if pidfd is None else ([pidfd], None)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # exited workers leave no zombies
@@ -93,6 +107,8 @@ def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None
         with contextlib.suppress(OSError, ValueError), _accept(listener) as (connection, files):
             request = _read_request(connection, files)
             if os.fork() == 0:
+                if is_supervised:
+                    become_orphan()
                 gc.enable()
                 listener.close()
                 for file in owner_fds:

@@ -77,9 +77,10 @@ def _main(options: Options) -> None:
             listener.listen(1024)
             head = os.getpid()
             if os.fork() == 0:
-                from actors.processes.fork_server import serve
+                from actors.processes.fork_server import become_orphan, serve
 
                 os.setsid()
+                become_orphan()
                 serve(listener, head)
                 return
     processes = _start_ray(options)

@@ -1,4 +1,4 @@
-"""Adopts orphaned descendants of this process, and kills all its descendants at shutdown."""
+"""Adopts and reaps orphaned descendants of this process, and kills all its descendants at shutdown."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import signal
 import time
 from pathlib import Path
 
-__all__ = ["adopt_orphans", "kill_descendants"]
+__all__ = ["adopt_orphans", "kill_descendants", "reap_children"]
 
 _PR_SET_CHILD_SUBREAPER = 36
 
@@ -17,6 +17,22 @@ _PR_SET_CHILD_SUBREAPER = 36
 def adopt_orphans() -> None:
     """Make this process a subreaper, so that it becomes the parent of any orphaned descendant."""
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+
+
+def reap_children(prefixes: tuple[str, ...]) -> list[tuple[int, str, int]]:
+    """Reap the exited children whose names have one of the prefixes. Return each PID, name and exit code.
+
+    Other children are left alone, because ``subprocess`` may be waiting for them.
+    """
+    reaped = []
+    for pid in _children(os.getpid()):
+        with contextlib.suppress(OSError):  # it has been reaped meanwhile
+            name = Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
+            if name.startswith(prefixes):
+                exited, status = os.waitpid(pid, os.WNOHANG)
+                if exited:
+                    reaped.append((pid, name, os.waitstatus_to_exitcode(status)))
+    return reaped
 
 
 def kill_descendants(limit_seconds: float) -> bool:

@@ -19,11 +19,12 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import IO
 
-from actors.processes import head
+from actors.processes import head, wait
 from actors.processes.dashboard import UNGUARDED
 from actors.ray_versions import CHANGED, has_known_internals
 from api.cli.node_command import PACKAGE_ROOT, Command, ForkedCommand, SubprocessCommand
 from services.host.dying_child import with_parent_death_signal
+from services.host.memory_kills import BASELINE_VARIABLE
 from services.host.ports import LOOPBACK, free_port
 from services.host.processor_time import LoadAwareDeadline
 
@@ -73,7 +74,9 @@ class HeadFailedError(Exception):
 class RayHead:
     """A single-node Ray cluster. The path of ``directory`` must be short, as Ray creates sockets in it."""
 
-    def __init__(self, directory: Path, *, dashboard: bool, token_file: Path) -> None:
+    def __init__(
+        self, directory: Path, *, dashboard: bool, token_file: Path, earlier_oom_kills: int = 0
+    ) -> None:
         self.token_file = token_file
         self._directory = directory
         self._dashboard = dashboard
@@ -85,6 +88,7 @@ class RayHead:
         self._token = os.environ.get("RAY_AUTH_TOKEN") or secrets.token_hex(32)
         metrics = {} if dashboard else _NO_METRICS_SETTINGS
         self._environment = {**os.environ, **_RAY_SETTINGS, **metrics, "RAY_AUTH_TOKEN": self._token}
+        self._environment[BASELINE_VARIABLE] = str(earlier_oom_kills)
 
     @property
     def address(self) -> str:
@@ -188,6 +192,17 @@ class RayHead:
     def exit_code(self) -> int | None:
         """Return the head's exit status, or None if it is running or has not been started."""
         return self._child.poll() if self._child is not None else None
+
+    def describe_exit(self) -> str:
+        """Say that the head has exited and, if known, which of its processes ended and how."""
+        text, code = f"Ray exited unexpectedly (status {self.exit_code()})", self.exit_code() or 0
+        if code < 0 and self._child is not None:
+            return f"{text}: {wait.describe_exit('its parent process', self._child.pid, code)}"
+        with contextlib.suppress(OSError):
+            for line in Path(self._forks).with_name("head.log").read_text(errors="replace").splitlines():
+                if line.startswith(wait.PREFIX):
+                    return f"{text}: {line}"
+        return text
 
 
 def _free_ports(number: int) -> list[int]:

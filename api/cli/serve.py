@@ -2,7 +2,7 @@
 
 This process is the supervisor. It starts a Ray head, runs ``orchestray up`` against it, prints the node's
 events, and stops everything on Ctrl-C or SIGTERM. It does not import Ray, so that it survives Ray's failures.
-If Ray dies, it kills the remaining processes and exits with status 1.
+If Ray dies, or the actors cannot start, it kills the remaining processes and exits with status 1.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from actors.ray_versions import untested_ray_warning
 from api.cli.demo import DemoSummary
 from api.cli.descendants import adopt_orphans, kill_descendants
 from api.cli.health import record_config_sources
+from api.cli.killed_processes import KilledProcesses
 from api.cli.output import Output
 from api.cli.own_node import LocalNodeClient
 from api.cli.preflight import PreflightError, check_host_ready, check_settings, node_lock
@@ -40,6 +41,9 @@ from services.sandbox.kinds import DEFAULT_KIND, KINDS, find_server_binary
 __all__ = ["run"]
 
 _UP_SECONDS = 180.0
+_UP_AFTER_KILL_SECONDS = 30.0
+"""The time left for a start in which a process was killed. It does not grow with the load, which restarts
+cause themselves. Ray also waits ten minutes before it replaces a worker that died while registering."""
 _DOWN_SECONDS = 4.0
 _RELOAD_SECONDS = 30.0
 _KILL_SECONDS = 3.0
@@ -108,15 +112,21 @@ class _Supervisor:
         self._head: RayHead | None = None
         self._is_up = False
         self._output = Output()
+        self._killed = KilledProcesses(self._output.say)
 
     def run(self) -> int:
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, self._on_stop_signal)
         signal.signal(signal.SIGHUP, lambda *_: self._hangup.set())
+        signal.signal(signal.SIGCHLD, lambda *_: self._killed.reap())
         adopt_orphans()
         with work_directory() as work:
             try:
                 return self._serve(work)
+            except HeadFailedError as error:
+                self._killed.report(is_last=True)
+                cause = self._killed.memory.recent_problem()
+                raise HeadFailedError(f"{error}; {cause}" if cause else str(error)) from None
             finally:
                 self._shut_down()
 
@@ -150,7 +160,10 @@ class _Supervisor:
             url = settings.own_url
             self._output.say(f"starting on {url}, state in {directory.absolute().parent}")
             self._head = RayHead(
-                work / "r", dashboard=self._arguments.dashboard, token_file=directory / "ray-token"
+                work / "r",
+                dashboard=self._arguments.dashboard,
+                token_file=directory / "ray-token",
+                earlier_oom_kills=self._killed.memory.baseline,
             )
             self._head.start(self._stop)
             if warning := untested_ray_warning():
@@ -182,16 +195,24 @@ class _Supervisor:
         strict = ["--strict-config"] if self._arguments.strict_config else []
         files = [word for source in loaded.sources for word in ("--config", str(source))]
         code, output = head.orchestray(
-            "up", *files, *strict, given_up=self._stop.is_set, patience=LoadAwareDeadline(_UP_SECONDS)
+            "up", *files, *strict, given_up=self._must_abort_start, patience=LoadAwareDeadline(_UP_SECONDS)
         )
         self._is_up = True  # some actors may be running even if the command failed
         if code != 0 and not self._stop.is_set():
-            status = head.exit_code()
-            why = output or f"orchestray up ended with status {code} and no message: start again"
-            raise HeadFailedError(why if status is None else f"Ray exited unexpectedly (status {status})")
+            if head.exit_code() is not None:
+                raise HeadFailedError(head.describe_exit())
+            if self._killed.seconds_since_first > _UP_AFTER_KILL_SECONDS:
+                raise HeadFailedError("the node cannot start, because its processes were killed")
+            raise HeadFailedError(
+                output or f"orchestray up ended with status {code} and no message: start again"
+            )
         for line in output.splitlines():
             if line.startswith("store: "):  # Ray prints to the same stream
                 self._output.say(line)
+
+    def _must_abort_start(self) -> bool:
+        self._killed.report()
+        return self._stop.is_set() or self._killed.seconds_since_first > _UP_AFTER_KILL_SECONDS
 
     def _load_configuration(self, work: Path) -> LoadedConfiguration:
         """Load the ``--config`` files, or else those in the default locations, or else demo settings."""
@@ -252,11 +273,10 @@ class _Supervisor:
             if self._hangup.is_set():
                 self._hangup.clear()
                 self._reload(head)
-            code = head.exit_code()
-            if code is not None:
+            if head.exit_code() is not None:
                 self._is_up = False
-                print(f"orchestray: Ray exited unexpectedly (status {code}); stopping", file=sys.stderr)
-                return 1
+                raise HeadFailedError(head.describe_exit())
+            self._killed.report()
         self._output.say("stopping")
         return 0
 

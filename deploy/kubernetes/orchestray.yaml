@@ -131,6 +131,10 @@ spec:
               valueFrom: { secretKeyRef: { name: orchestray, key: password } }
             - name: ORCHESTRAY_API_PASSWORD
               valueFrom: { secretKeyRef: { name: orchestray, key: api-password } }
+            # The client's login, for `kubectl exec POD -- orchestray raft status`
+            - { name: ORCHESTRATOR_AUTH_USER, value: dba }
+            - name: ORCHESTRATOR_AUTH_PASSWORD
+              valueFrom: { secretKeyRef: { name: orchestray, key: api-password } }
           ports:
             - { name: http, containerPort: 3000 }
             - { name: raft, containerPort: 10008 }

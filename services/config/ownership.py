@@ -43,8 +43,21 @@ def _foreign_part(path: Path) -> str:
             current, remaining = current.parent, [*current.readlink().parts, *remaining]
             continue
         is_sticky_folder = stat.S_ISDIR(found.st_mode) and found.st_mode & stat.S_ISVTX  # such as /tmp
-        if found.st_mode & _WRITABLE_BY_OTHERS and not is_sticky_folder:
+        if (
+            found.st_mode & _WRITABLE_BY_OTHERS
+            and not is_sticky_folder
+            and not _is_kubernetes_volume(current)
+        ):
             return f"other users can change {current}; run chmod go-w on it"
         if stat.S_ISREG(found.st_mode) and not found.st_size:  # any user can fill some of root's in /proc
             return "it is empty, or not stored on a disk; write a JSON object, at least {}"
     return ""
+
+
+def _is_kubernetes_volume(folder: Path) -> bool:
+    """Return whether this is the folder of a ConfigMap or Secret, which has mode 0777 but is read-only.
+
+    A read-only mount alone proves nothing: under systemd's ProtectSystem, other users can still write there.
+    """
+    link = folder / "..data"
+    return link.is_symlink() and link.lstat().st_uid == 0 and bool(os.statvfs(folder).f_flag & os.ST_RDONLY)

@@ -8,9 +8,16 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = ["memory_limit_bytes", "processor_limit", "raise_open_file_limit"]
+__all__ = [
+    "memory_limit_bytes",
+    "oom_kill_count",
+    "processor_limit",
+    "raise_open_file_limit",
+    "reached_memory_limit_bytes",
+]
 
 _OPEN_FILES_MAX = 65_536
+_FULL_FRACTION = 0.98
 _GROUPS = Path("/sys/fs/cgroup")
 _OWN_GROUPS = Path("/proc/self/cgroup")
 
@@ -33,6 +40,26 @@ def memory_limit_bytes() -> int:
     return min(limits)
 
 
+def oom_kill_count() -> int:
+    """Return how many processes of this control group the kernel has killed for lack of memory."""
+    for folder in _groups("memory"):
+        if counters := _counters(folder / "memory.events", folder / "memory.oom_control"):
+            return counters.get("oom_kill", 0)
+    return 0
+
+
+def reached_memory_limit_bytes() -> int:
+    """Return the lowest memory limit that this control group or an ancestor has reached, or 0 if none."""
+    reached = []
+    for folder in _groups("memory"):
+        limit = _number(folder / "memory.max") or _number(folder / "memory.limit_in_bytes")
+        # Version 1 has no counter for this, but records the peak.
+        was_full = _number(folder / "memory.max_usage_in_bytes") >= _FULL_FRACTION * limit
+        if limit and (was_full or _counters(folder / "memory.events").get("oom")):
+            reached.append(limit)
+    return min(reached, default=0)
+
+
 def raise_open_file_limit() -> int:
     """Raise the soft limit on open files, which is often 1024 for a service, and return the new limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -49,6 +76,15 @@ def _groups(controller: str) -> Iterator[Path]:
             if not controllers or controller in controllers.split(","):
                 own = Path(path.lstrip("/"))
                 yield from (_GROUPS / controllers / group for group in (own, *own.parents))
+
+
+def _number(file: Path) -> int:
+    return next((int(word) for word in _read(file) if word.isdigit()), 0)
+
+
+def _counters(*files: Path) -> dict[str, int]:
+    words = _read(*files)
+    return {name: int(value) for name, value in zip(words[::2], words[1::2], strict=False) if value.isdigit()}
 
 
 def _read(*files: Path) -> list[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -226,6 +227,15 @@ def test_only_the_service_of_the_members_includes_unready_pods() -> None:
         if manifest["kind"] == "Service"
     }
     assert includes_unready == {"orchestray-nodes": True, "orchestray": False}
+
+
+def test_the_client_in_a_pod_has_the_login_of_the_api() -> None:
+    manifests = {manifest["kind"]: manifest for manifest in _manifests()}
+    settings = json.loads(manifests["ConfigMap"]["data"]["orchestray.conf.json"])
+    (container,) = manifests["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    variables = {entry["name"]: entry.get("value") or entry["valueFrom"] for entry in container["env"]}
+    assert variables["ORCHESTRATOR_AUTH_USER"] == settings["HTTPAuthUser"]
+    assert variables["ORCHESTRATOR_AUTH_PASSWORD"] == variables[settings["HTTPAuthPassword"].strip("${}")]
 
 
 def test_kubernetes_does_not_roll_the_pods_by_itself() -> None:

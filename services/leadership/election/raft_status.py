@@ -8,7 +8,15 @@ from services.leadership.consensus.state import Role
 from services.leadership.consensus.voters import majority
 from services.leadership.raft.node import RaftNode
 from services.leadership.raft.state import PeerState, RaftState
-from services.leadership.raft.status import CANDIDATE, FOLLOWER, LEADER, SHUTDOWN, Member, MemberStatus
+from services.leadership.raft.status import (
+    CANDIDATE,
+    FOLLOWER,
+    LEADER,
+    SHUTDOWN,
+    WAITING_FOR_LEADER,
+    Member,
+    MemberStatus,
+)
 from services.model.plurals import pluralize
 from services.version import VERSION
 
@@ -18,6 +26,10 @@ _LOCKOUT_NOTE = (
     "raft members have different secrets. Without RaftSecret, the secret is derived from the MySQL password "
     "at startup, so a member that restarts after a password change is locked out: restart the other members "
     "too, and set the same RaftSecret on all of them"
+)
+_ONE_WAY_NOTE = (
+    "it has not connected to this node; if this node's address has changed, wait for DNS caches to expire, "
+    "and otherwise check the firewall"
 )
 _LEARNER_NOTE = "is new or has lost its log: it cannot vote until it has copied the log"
 
@@ -71,7 +83,7 @@ def _why_not_ready(state: RaftState) -> str:
 def _peer_status(peer: PeerState, state: RaftState) -> Member:
     is_reached, problem = peer.can_send and peer.can_receive, ""
     if not is_reached:
-        problem = f"{peer.member} is not reached: {peer.error or 'it cannot connect to this node'}"
+        problem = f"{peer.member} is not reached: {peer.error or _ONE_WAY_NOTE}"
     elif peer.problem:
         problem = f"{peer.member} reports: {peer.problem}"
     elif peer.is_learner:
@@ -84,7 +96,7 @@ def _peer_status(peer: PeerState, state: RaftState) -> Member:
 def _notes(node: RaftNode, state: RaftState, members: Sequence[Member]) -> Iterator[str]:
     others = [member for member in members if member.address != state.node_id]
     if state.takes_part and state.leader is None:
-        yield f"raft has no leader: no node can recover a master{_lost_quorum_advice(state, node.peers())}"
+        yield _no_leader_note(state, node.peers())
     problems = [*(member.problem for member in others if member.problem), *node.connection_problems()]
     yield from problems
     if node.has_secret_mismatch():
@@ -102,6 +114,13 @@ def _notes(node: RaftNode, state: RaftState, members: Sequence[Member]) -> Itera
         yield "RaftNodes lists only this node: add the others, or a disk loss would create a second cluster"
     if state.failed_commands:
         yield f"{state.failed_commands} committed changes could not be applied: {state.last_failures[-1]}"
+
+
+def _no_leader_note(state: RaftState, peers: Sequence[PeerState]) -> str:
+    """Distinguish a cluster without a leader from a leader that has not found this node's new address."""
+    if any(peer.can_send and not peer.can_receive and peer.has_leader for peer in peers):
+        return WAITING_FOR_LEADER
+    return f"raft has no leader: no node can recover a master{_lost_quorum_advice(state, peers)}"
 
 
 def _lost_quorum_advice(state: RaftState, peers: Sequence[PeerState]) -> str:

@@ -171,6 +171,7 @@ class Driver:
                 is_learner=standing.is_learner,
                 answers=peer.answers,
                 problem=standing.problem,
+                has_leader=standing.has_leader if self._peers.can_receive_from(name) else peer.had_leader,
             )
             for name, peer in sorted(self._peers.members.items())
             for standing in (self._peers.announced_status(name) or AnnouncedStatus(),)

@@ -69,6 +69,11 @@ class Peer:
         """Return whether a process is listening at the peer's address, even if it refuses this member."""
         return self.connected or boottime() - self._reached_at < _RECENTLY_REACHED_SECONDS
 
+    @property
+    def had_leader(self) -> bool:
+        """Return whether the peer knew a leader when the current connection was opened."""
+        return self._channel is not None and self._channel.standing.has_leader
+
     async def connect_once(self) -> None:
         try:
             with contextlib.suppress(PeerError, OSError, asyncio.TimeoutError):
@@ -98,10 +103,16 @@ class Peer:
         self._arrived.set()
         return True
 
-    def announce(self) -> None:
+    def keep_alive(self) -> None:
+        """Repeat this member's status. Followers exchange nothing else, and TCP only detects a dead host
+        while data is unacknowledged."""
+        if not self._queue:
+            self.announce(even_if_unchanged=True)
+
+    def announce(self, *, even_if_unchanged: bool = False) -> None:
         """Send this member's status if it has changed, ahead of any message that depends on it."""
         standing = self._own.standing
-        if self._channel is None or standing == self._announced:
+        if self._channel is None or (standing == self._announced and not even_if_unchanged):
             return
         if self._channel.standing.protocol >= PROTOCOL:
             self.send_frame(STANDING + bytes(msgpack.packb(standing.to_wire())))

@@ -56,7 +56,7 @@ class Peers:
     async def start(self) -> None:
         """Start listening and connecting. Raises RaftConfigurationError if the address cannot be bound."""
         await self._listener.start()
-        self._closing = asyncio.ensure_future(self._close_unneeded_connections())
+        self._closing = asyncio.ensure_future(self._maintain_connections())
         self._connect_required_peers()
 
     async def stop(self) -> None:
@@ -129,10 +129,13 @@ class Peers:
             self.members[member] = Peer(self._own, member)
             self._connecting[member] = asyncio.ensure_future(self.members[member].run())
 
-    async def _close_unneeded_connections(self) -> None:
+    async def _maintain_connections(self) -> None:
+        """Test the outgoing connections once a second, and close those that are no longer needed."""
         unwanted: set[str] = set()
         while True:
             await asyncio.sleep(_LINGER_SECONDS)
+            for peer in self.members.values():
+                peer.keep_alive()
             channels = self._listener.channels
             refused = {name for name in channels if not self.can_receive_from(name)}
             before, unwanted = unwanted, (self.members.keys() - self._required_peers()) | refused

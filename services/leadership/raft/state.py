@@ -50,6 +50,7 @@ class PeerState:
     is_learner: bool
     answers: bool  # a process is listening at the address, even if it refuses this member
     problem: str  # as announced by the peer
+    has_leader: bool  # as announced by the peer or, if it has not connected, in the outgoing handshake
 
 
 class CatchUpTracker:

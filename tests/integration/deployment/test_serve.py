@@ -77,6 +77,7 @@ class TestShutdown:
         assert_nothing_left(node, RAY_DEATH_SECONDS)
         check_speed(time.monotonic() - began, RAY_DEATH_SECONDS)
         assert "orchestray: Ray exited unexpectedly" in node.log_text
+        assert "was killed by SIGKILL" in node.log_text.splitlines()[-1]
 
     @pytest.mark.long
     def test_a_node_killed_with_sigkill_leaves_no_process_and_can_restart(self, make_node: MakeNode) -> None:

@@ -23,6 +23,7 @@ import structlog
 
 from services.host.clock import boottime
 from services.leadership.consensus.state import Persist
+from services.leadership.election.raft_status import build_member_status
 from services.leadership.raft.config import Address, RaftConfig, TlsFiles
 from services.leadership.raft.errors import RaftError, StateMachineUnavailableError
 from services.leadership.raft.node import RaftNode
@@ -111,6 +112,7 @@ async def answer(node: RaftNode, machine: Recorder, asked: list[Any]) -> object:
         return setattr(machine, what, arguments[0])
     simple: dict[str, Callable[[], object]] = {
         "state": lambda: asdict(node.state()),
+        "notes": lambda: build_member_status(node, is_leader=bool(node.leadership()), leader_uri="").notes,
         "problems": node.connection_problems,
         "commands": lambda: machine.commands,
         "restored": lambda: machine.restored,

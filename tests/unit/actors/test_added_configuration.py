@@ -2,12 +2,15 @@
 
 import json
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from actors.spec import Configuration, NodeSpec
 from services.config import ConfigurationError, load
+from tests.support.paths import ROOT
 
 HOOK = "echo from-the-added-file"
 NOBODY = 65534
@@ -78,3 +81,29 @@ def test_a_generated_file_and_a_loop_of_links_are_refused(configuration, path, r
     Path("loop").symlink_to("loop")
     with pytest.raises(ConfigurationError, match=reason):
         configuration.reload(path)
+
+
+@pytest.mark.parametrize(
+    ("mode", "link", "is_accepted"), [("ro", "..data", True), ("rw", "..data", False), ("ro", "other", False)]
+)
+def test_a_folder_with_mode_0777_is_accepted_only_as_a_read_only_config_map(added, mode, link, is_accepted):
+    if os.geteuid() != 0 or subprocess.call(["unshare", "--mount", "true"], timeout=60):
+        pytest.skip("only root can mount a folder")
+    volume = added.parents[1]
+    volume.chmod(0o2777)
+    (volume / link).symlink_to("inner")
+    (volume / added.name).symlink_to(f"{link}/{added.name}")
+    mounted = ["unshare", "--mount", "sh", "-c", f'mount --bind -o {mode} "$0" "$0" && exec "$@"', volume]
+    check = (
+        "from pathlib import Path; from services.config.ownership import refuse_foreign_file; "
+        f"refuse_foreign_file(Path('{volume / added.name}'))"
+    )
+    done = subprocess.run(
+        [*mounted, sys.executable, "-c", check],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+    assert (done.returncode == 0, "other users can change" not in done.stderr) == (is_accepted, is_accepted)

@@ -13,8 +13,9 @@ from actors.gateway import node_status
 from actors.gateway.node_status import StatusTracker
 from actors.leadership import Lead, LeaderClock
 from actors.spec import Configuration, NodeSpec
+from services.host import memory_kills
 from services.host.clock import boot_id
-from services.leadership.raft.status import CANDIDATE, FOLLOWER, MemberStatus
+from services.leadership.raft.status import CANDIDATE, FOLLOWER, WAITING_FOR_LEADER, MemberStatus
 from services.node.status import LeaderInfo
 from services.store.nodes import NodeRow
 from tests.support.clock import FakeClock
@@ -209,3 +210,30 @@ def test_a_raft_member_is_healthy_once_it_has_had_a_leader_and_while_it_reports(
     tracker.update(Lead(raft=following))
     clock.now += 3.0
     assert "is not reporting" in tracker.status([]).error
+
+
+RAFT = {"RaftEnabled": True, "RaftBind": "127.0.0.1", "RaftNodes": ["127.0.0.1"]}
+
+
+def test_a_member_that_waits_for_the_leader_does_not_claim_that_there_is_none(
+    tmp_path: Path, clock: FakeClock
+) -> None:
+    tracker, _ = make_tracker(tmp_path, RaftDataDir=str(tmp_path / "raft"), **RAFT)
+    clock.now += 8
+    tracker.update(
+        Lead(raft=MemberStatus(bind="a", advertise="a", state=CANDIDATE, notes=(WAITING_FOR_LEADER,)))
+    )
+    assert tracker.status([]).error == WAITING_FOR_LEADER
+
+
+def test_the_error_names_the_lack_of_memory_instead_of_a_slow_start(
+    tmp_path: Path, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(memory_kills.BASELINE_VARIABLE, "0")
+    monkeypatch.setattr(memory_kills, "oom_kill_count", lambda: 4)
+    tracker, _ = make_tracker(tmp_path, RaftDataDir=str(tmp_path / "raft"), **RAFT)
+    for seconds in (0, 15):
+        clock.now += seconds
+        error = tracker.status([]).error
+        assert error.count("the kernel has killed 4 processes") == 1
+        assert "starting" not in error
