@@ -1,4 +1,4 @@
-"""Serves ``/metrics`` for Prometheus. docs/operate/monitoring.md lists the metrics."""
+"""Serves ``/metrics`` for Prometheus. docs/reference/metrics.md lists the metrics."""
 
 from __future__ import annotations
 

@@ -204,7 +204,7 @@ _ROWS = (
     ),
     (
         _Code.DEPOSED_MASTER, _SERVER, "A replaced master is reachable, but does not replicate.",
-        "Run `rejoin`, or `rebuild` if it has errant transactions.",
+        "Run `rejoin`. If it has errant transactions, run `rewind`, or `rebuild` if that is refused.",
     ),
     (
         _Code.DETACHED_MEMBER, _SERVER, "A former replica has no source.",

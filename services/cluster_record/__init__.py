@@ -1,1 +1,4 @@
-"""The transitions of the cluster record, and the write gate. See docs/concepts/cluster-record.md."""
+"""The transitions of the cluster record, and the write gate.
+
+See docs/development/specification/cluster-record.md.
+"""

@@ -92,7 +92,7 @@ def next_member(member: Member, server: Instance, poll: MasterPoll, *, is_in_tre
 
 
 def _next_state(member: Member, server: Instance, poll: MasterPoll, *, is_in_tree: bool) -> MemberState:
-    """Return a member's state after a poll. docs/concepts/cluster-record.md has the diagram."""
+    """Return a member's state after a poll. See docs/development/specification/cluster-record.md."""
     state = member.state
     if is_in_tree and not poll.master.read_only and (poll.has_lost_data or member.is_ahead):
         state = _compare_with_restored_master(member, server, poll)

@@ -14,6 +14,8 @@ from services.analysis.codes import AnalysisCode
 from services.model.advice import commands_of
 from services.model.keys import InstanceKey
 from tests.support.paths import ROOT
+from tests.unit.docs_health import health_lines
+from tests.unit.docs_metrics import metrics_lines
 
 _NOTICE = "<!-- Written by python -m tests.unit.docs_references -->"
 _OPTIONS_WITH_VALUES = {"cluster": "-a ALIAS", "pattern": "--pattern '^db'"}
@@ -34,6 +36,10 @@ _VERDICT_ONLY = {
         "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack", "ReplicationLogin",
     )
 }  # fmt: skip
+_ANALYSIS_ONLY = (
+    AnalysisCode.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER,
+    AnalysisCode.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS,
+)
 
 
 _SHARED_MEANINGS = {
@@ -62,10 +68,24 @@ def findings() -> str:
         lines += ["", f"## {title} ({consequence.severity})", ""]
         lines += ["| code | meaning | remedy | analysis |", "|---|---|---|---|"]
         for code, row in CATALOG.items():
-            if row.consequence is consequence:
+            if row.consequence is consequence and code not in _ANALYSIS_ONLY:
                 listed = "" if code in _VERDICT_ONLY else severity_of([code])
                 lines.append(f"| `{code}` | {row.meaning} | {_remedy(row)} | {listed!s} |")
+    lines += [
+        "", "## Only in the replication analysis", "",
+        "`/api/replication-analysis` also has these codes of orchestrator. They are not findings.", "",
+        "| code | meaning | analysis |", "|---|---|---|",
+        *(f"| `{code}` | {CATALOG[code].meaning} | {severity_of([code])!s} |" for code in _ANALYSIS_ONLY),
+    ]  # fmt: skip
     return "\n".join((*lines, ""))
+
+
+def health() -> str:
+    return "\n".join(("# Health errors and warnings", "", _NOTICE, "", *health_lines(), ""))
+
+
+def metrics() -> str:
+    return "\n".join(("# Metrics", "", _NOTICE, "", *metrics_lines(), ""))
 
 
 def runbook() -> str:
@@ -109,6 +129,8 @@ def commands() -> str:
 PAGES = {
     ROOT / "docs/reference/commands.md": commands,
     ROOT / "docs/reference/findings.md": findings,
+    ROOT / "docs/reference/health.md": health,
+    ROOT / "docs/reference/metrics.md": metrics,
     _RUNBOOK: runbook,
 }
 

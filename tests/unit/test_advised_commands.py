@@ -240,7 +240,7 @@ def test_keys_and_other_names_in_prose_exist() -> None:
     known |= {word.removesuffix("StructureWarning") for word in known}
     names = {span for span in _inline_code() if re.fullmatch(r"[A-Z]+[a-z]+[A-Z][A-Za-z]*", span)}
     assert len(names) > 200
-    assert names - known == {"PoolCluster"}  # a class of the Node.js driver
+    assert names - known == set()
 
 
 def test_the_list_of_keys_for_single_clusters_is_exact() -> None:

@@ -2,30 +2,14 @@
 
 from __future__ import annotations
 
-import ast
 import re
 from collections.abc import Iterator
 
 from tests.support.paths import ROOT
+from tests.unit.docs_health import source_texts
 
-SECTIONS = (
-    ("operate/monitoring", "Errors of `/api/health`"),
-    ("operate/monitoring", "Warnings of `/api/health`"),
-    ("reference/api", "Which node to ask"),
-)
+SECTIONS = (("reference/api", "Which node to ask"),)
 """Each table row in these sections begins with a message, in which ``…`` marks the variable parts."""
-
-
-def _string_literals() -> Iterator[str]:
-    """Yield every string literal of the product, with NUL in place of interpolated values."""
-    for folder in ("actors", "api", "services"):
-        for file in (ROOT / folder).rglob("*.py"):
-            for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
-                if isinstance(node, ast.Constant) and isinstance(node.value, str):
-                    yield node.value
-                elif isinstance(node, ast.JoinedStr):
-                    parts = (part.value if isinstance(part, ast.Constant) else "\0" for part in node.values)
-                    yield "".join(map(str, parts))
 
 
 def _quoted_messages() -> Iterator[str]:
@@ -40,8 +24,8 @@ def _quoted_messages() -> Iterator[str]:
 
 
 def test_quoted_messages_exist_in_the_code() -> None:
-    texts = "\n".join(_string_literals())
+    texts = "\n".join(source_texts())
     quoted = list(_quoted_messages())
-    assert len(quoted) > 15
+    assert len(quoted) > 10
     parts = {part.strip() for message in quoted for part in message.split("…") if part.strip()}
     assert {part for part in parts if part not in texts} == set()

@@ -7,26 +7,20 @@ import re
 import shutil
 import subprocess
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 from services.analysis.catalog import CATALOG
-from services.leadership.raft.status import FOLLOWER, MemberStatus
-from services.model.instance import CheckOutcome
-from services.model.node_fault import LOGIN, NodeFault
-from tests.support.hosts.certificates import Authority
 from tests.support.paths import ROOT
-from tests.unit.api.memory_node import M, MemoryNode, fleet
+from tests.unit.docs_metrics import scrape_every_metric
 
 RULES = ROOT / "deploy" / "prometheus" / "orchestray.rules.yml"
 DASHBOARD = ROOT / "deploy" / "grafana" / "orchestray.json"
-PAGE = ROOT / "docs/operate/monitoring.md"
+PAGE = ROOT / "docs/reference/metrics.md"
 NAME = re.compile(r"\borchestra(?:y|tor)_[a-z_]+\b")
 SCRAPE_LABELS = {"job", "instance"}
 
@@ -49,20 +43,10 @@ def _queries() -> list[str]:
 
 
 @pytest.fixture
-async def labels(node: MemoryNode, http: httpx.AsyncClient, tmp_path: Path) -> dict[str, set[str]]:
-    """Return the label names of each metric, from a node that is set up to export every metric."""
-    node.set_instances(
-        replace(server, last_check_outcome=CheckOutcome.REFUSED) if server.key == M else server
-        for server in fleet()
-    )
-    node.settings = replace(node.settings, SSLCAFile=str(Authority(tmp_path).file))
-    node.raft = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER)
-    node.faults = (NodeFault("the password has expired", kind=LOGIN),)
-    node.measured.totals.recovery("DeadMaster", "success", 0.1, {"open": 0.1})
-    node.measured.totals.unacknowledged = {("DeadMaster", "success"): 1}
-    await http.get("/metrics")
+async def labels(tmp_path: Path) -> dict[str, set[str]]:
+    """Return the label names of each metric."""
     found: dict[str, set[str]] = {}
-    for family in text_string_to_metric_families((await http.get("/metrics")).text):
+    for family in text_string_to_metric_families(await scrape_every_metric(tmp_path)):
         for sample in family.samples:
             found.setdefault(sample.name, set()).update(sample.labels)
     return found
