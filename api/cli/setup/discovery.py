@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from services.monitoring.inventory import Inventory
 
 __all__ = ["FoundCluster", "find_cluster", "typed_servers"]
 
+_NEEDS_ALL = "setup needs all servers of the cluster"
 _MAX_SURVEYS = 20
 """Each one reaches a level further into the tree."""
 
@@ -33,6 +35,12 @@ class FoundCluster:
     @property
     def alias(self) -> str:
         return "" if self.cluster.alias == self.cluster.name else self.cluster.alias
+
+    @property
+    def unseen_server_ids(self) -> list[int]:
+        """Return the ids of the connected replicas and readers that are none of the servers."""
+        listed = {row.server_id for server in self.servers for row in server.registered_replicas}
+        return sorted(listed - {server.server_id for server in self.servers})
 
 
 def typed_servers(options: Options, settings: Settings) -> dict[InstanceKey, list[str]]:
@@ -53,25 +61,46 @@ def find_cluster(
 ) -> FoundCluster:
     for key in seeds:
         admin.read(key, "SELECT 1")  # its error says more than a poll's
+    remembered = _remembered_servers(seeds, settings)
     for _ in range(_MAX_SURVEYS):
-        inventory = survey_all(admin.acting_in(settings), seeds)
-        if not _confirm_hosts(dict(_unconfirmed(inventory, admin, options)), admin, options, settings):
-            return _only_cluster(inventory, admin, options)
+        inventory = survey_all(admin.acting_in(settings), [*seeds, *remembered])
+        claims = {key: f"DiscoverySeeds has {key}" for key in remembered} | dict(_reported(inventory))
+        unconfirmed = {
+            key: claim
+            for key, claim in claims.items()
+            if key.hostname not in options.not_a_server
+            and not inventory.policy.ignores_host(key)
+            and (addresses := addresses_of(key))
+            and not admin.trusts(addresses)
+        }
+        if not _confirm_hosts(unconfirmed, admin, options, settings):
+            found = _only_cluster(inventory, seeds, admin, options)
+            _refuse_unseen_replicas(found, options)
+            return found
     raise SetupError("the servers keep reporting more hosts: name all servers on the command line")
 
 
-def _unconfirmed(
-    inventory: Inventory, admin: Administrator, options: Options
-) -> Iterator[tuple[InstanceKey, str]]:
+def _remembered_servers(typed: Sequence[InstanceKey], settings: Settings) -> list[InstanceKey]:
+    """Return the seeds with the same alias. No master lists a replica that a killed run has left stopped."""
+
+    def aliases(key: InstanceKey) -> set[str]:
+        return {
+            alias for pattern, alias in settings.ClusterNameToAlias.items() if re.search(pattern, str(key))
+        }
+
+    own = {alias for key in typed for alias in aliases(key)}
+    seeds = (InstanceKey.parse(seed, settings.DefaultInstancePort) for seed in settings.DiscoverySeeds)
+    return [key for key in seeds if key not in typed and own & aliases(key)]
+
+
+def _reported(inventory: Inventory) -> Iterator[tuple[InstanceKey, str]]:
     policy = inventory.policy
     for server in inventory.topology(time.monotonic()).instances.values():
-        named = {key: "replica" for key in server.replicas if not policy.ignores_replica(key)}
+        for key in server.replicas:
+            if not policy.ignores_replica(key):
+                yield key, f"{server.key} reports {key} as its replica"
         if server.is_replica and not policy.ignores_master(server.master_key):
-            named[server.master_key] = "source"
-        for key, role in named.items():
-            is_wanted = key.hostname not in options.not_a_server and not policy.ignores_host(key)
-            if is_wanted and (addresses := addresses_of(key)) and not admin.trusts(addresses):
-                yield key, f"{server.key} reports {key} as its {role}"
+            yield server.master_key, f"{server.key} reports {server.master_key} as its source"
 
 
 def _confirm_hosts(
@@ -102,12 +131,16 @@ def _confirm_hosts(
     return is_extended
 
 
-def _only_cluster(inventory: Inventory, admin: Administrator, options: Options) -> FoundCluster:
-    now = time.monotonic()
-    topology = inventory.topology(now)
-    if not topology.clusters:
-        raise SetupError(f"a filter excludes {options.hosts[0]}: see DiscoveryIgnoreHostnameFilters")
-    for server in topology.instances.values():
+def _only_cluster(
+    inventory: Inventory, typed: Sequence[InstanceKey], admin: Administrator, options: Options
+) -> FoundCluster:
+    topology = inventory.topology(time.monotonic())
+    found = (topology.cluster_of(inventory.names.resolve(key)) for key in typed)
+    clusters = {cluster.master_key: cluster for cluster in found if cluster is not None}
+    if not clusters:
+        raise SetupError(f"a filter excludes {typed[0]}: see DiscoveryIgnoreHostnameFilters")
+    members = [server for cluster in clusters.values() for server in topology.instances_of(cluster)]
+    for server in members:
         if server.missing_grant:
             raise SetupError(
                 f"{admin.user} lacks {server.lacking_privileges} on {server.key}: use an administrator with "
@@ -115,21 +148,24 @@ def _only_cluster(inventory: Inventory, admin: Administrator, options: Options) 
             )
         if not server.is_last_check_valid and server.key.hostname not in options.not_a_server:
             why = server.last_check_error or "it did not answer"
-            raise SetupError(f"{server.key} cannot be read ({why}): setup needs all servers of the cluster")
-    clusters = [
-        cluster
-        for cluster in topology.clusters
-        if any(server.is_last_check_valid for server in topology.instances_of(cluster))
-    ]
+            raise SetupError(f"{server.key} cannot be read ({why}): {_NEEDS_ALL}")
     if len(clusters) > 1:
         raise SetupError(
-            f"{name_list([cluster.master_key for cluster in clusters])} head different clusters: run setup "
-            "for each, with an alias of its own"
+            f"{name_list(list(clusters))} head different clusters: run setup for each, with its own alias"
         )
-    (cluster,) = clusters
-    servers = [server for server in topology.instances_of(cluster) if server.is_last_check_valid]
+    (cluster,), servers = clusters.values(), [server for server in members if server.is_last_check_valid]
     master = next((server for server in servers if server.key == cluster.master_key), None)
     if master is None or (master.is_replica and not master.is_co_master):
         source = master.master_key if master else cluster.master_key
-        raise SetupError(f"the source {source} cannot be read: setup needs all servers of the cluster")
+        raise SetupError(f"the source {source} cannot be read: {_NEEDS_ALL}")
     return FoundCluster(cluster, master, servers)
+
+
+def _refuse_unseen_replicas(found: FoundCluster, options: Options) -> None:
+    unseen = found.unseen_server_ids
+    if len(unseen) > len(options.not_a_server):
+        raise SetupError(
+            f"the replica with the server_id {unseen[0]} cannot be read, and {_NEEDS_ALL}: make it listen on "
+            "the network (bind_address), let the administrator log in there, and name it on the command "
+            "line. For a reader that is no server, pass --not-a-server HOST"
+        )

@@ -45,6 +45,10 @@ def is_node_running(config: ConfigFile) -> bool:
         return False
 
 
+def is_api_local(settings: Settings) -> bool:
+    return bool(settings.ListenSocket) or is_loopback(settings.listen_endpoint[0])
+
+
 def is_agent_listening(settings: Settings) -> bool:
     host, port = parse_listen_address(settings.HAProxyAgentAddress)
     try:
@@ -87,8 +91,7 @@ def add_names(config: ConfigFile, servers: Iterable[Instance], alias: str) -> No
 
 
 def _add_agent(config: ConfigFile, options: Options, settings: Settings) -> None:
-    is_local = bool(settings.ListenSocket) or is_loopback(settings.listen_endpoint[0])
-    if options.proxy and is_local:
+    if options.proxy and is_api_local(settings):
         raise SetupError(
             f"an HAProxy on another host needs the API, but {config.path} keeps that on this host: set "
             '"ListenAddress": ":3000" with authentication, and any HAProxyAgentAddress to ":3307" '

@@ -68,7 +68,7 @@ def propose(
         for step in split_by_server([*account.steps(), *plan.steps])
         if not (step.need is Need.REPLICATION_PASSWORD and account.has_replication_row)
     ]
-    _refuse_unseen_replicas(found, steps)
+    _refuse_gtids_for_strangers(found, steps)
     if (
         may_ask
         and not options.gtid_workload_tested
@@ -109,9 +109,8 @@ def _refuse_uncovered(found: FoundCluster) -> None:
     if master.in_group:
         raise SetupError(f"{master.key} is in a replication group, which elects its own primary: {_BY_HAND}")
     if len(found.servers) == 1:
-        listed = f" but lists {name_list(master.replicas)}," if master.replicas else ""
         raise SetupError(
-            f"{master.key} has no replica that can be read,{listed} so nothing could replace it: name its "
+            f"{master.key} has no replica that can be read, so nothing could replace it: name its "
             "replicas on the command line, or add one (docs/start/servers.md)"
         )
     if master.read_only and not master.is_co_master:
@@ -120,16 +119,12 @@ def _refuse_uncovered(found: FoundCluster) -> None:
         )
 
 
-def _refuse_unseen_replicas(found: FoundCluster, steps: Sequence[SetupStep]) -> None:
-    if not any(step.need is Need.ALL_REPLICAS for step in steps):
-        return
-    for server in found.servers:
-        seen = {one.server_id for one in found.servers}
-        if unseen := [row for row in server.registered_replicas if row.server_id not in seen]:
-            raise SetupError(
-                f"a replica of {server.key} with the server_id {unseen[0].server_id} cannot be read, and the "
-                f"switch to GTIDs could stop it: name it on the command line; or else {_BY_HAND}"
-            )
+def _refuse_gtids_for_strangers(found: FoundCluster, steps: Sequence[SetupStep]) -> None:
+    if found.unseen_server_ids and any(step.need is Need.ALL_REPLICAS for step in steps):
+        raise SetupError(
+            f"the switch to GTIDs could stop the reader with the server_id {found.unseen_server_ids[0]}, "
+            f"which setup cannot change: {_BY_HAND}"
+        )
 
 
 def _ask_for_pair() -> str:

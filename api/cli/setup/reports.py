@@ -11,7 +11,7 @@ from typing import Any
 from api.cli.check import step_lines
 from api.cli.check_report import step_to_wire
 from api.cli.setup.config_file import ConfigFile
-from api.cli.setup.node_keys import is_agent_listening
+from api.cli.setup.node_keys import is_agent_listening, is_api_local
 from api.cli.setup.option_folder import OptionFolder
 from api.cli.setup.options import PACKAGED_CONFIG, Options
 from api.cli.setup.planning import Proposal
@@ -98,6 +98,12 @@ class Remainder:
 
     def _node(self, running: Settings | None) -> Iterator[SetupStep]:
         settings, is_packaged = self._config.loaded().settings, self._config.path == PACKAGED_CONFIG
+        if self._options.proxy and running is None and not self._config.existed:
+            load = f"set -a; . {shlex.quote(str(self._config.secrets_path))}"
+            login = 'ORCHESTRATOR_AUTH_USER=dba ORCHESTRATOR_AUTH_PASSWORD="$ORCHESTRAY_API_PASSWORD"'
+            yield SetupStep(
+                Action.MANUAL, "give `show` and the other commands the API's login", lines=(load, login)
+            )
         if running is None:
             serve = f"orchestray serve --config {shlex.quote(str(self._config.path))}"
             start = "systemctl enable --now orchestray" if is_packaged else serve
@@ -110,12 +116,6 @@ class Remainder:
             )
             yield SetupStep(
                 Action.MANUAL, f"{verb} the node{others}", lines=(f"systemctl {verb} orchestray",)
-            )
-        if self._options.proxy and running is None and not self._config.existed:
-            load = f"set -a; . {shlex.quote(str(self._config.secrets_path))}"
-            login = 'ORCHESTRATOR_AUTH_USER=dba ORCHESTRATOR_AUTH_PASSWORD="$ORCHESTRAY_API_PASSWORD"'
-            yield SetupStep(
-                Action.MANUAL, "give `show` and the other commands the API's login", lines=(load, login)
             )
 
     def _refresh(self, running: Settings, settings: Settings) -> str:
@@ -182,5 +182,7 @@ def print_survival(report: dict[str, Any], settings: Settings) -> None:
         )
         if settings.OnLastReplicaLost == "continue":
             say("Without a replica, writes continue unprotected, and there is no automatic failover.")
+    if not (settings.has_authentication or is_api_local(settings)):
+        say("Other hosts can read this configuration's API: set a password (docs/deploy/security.md).")
     if settings.uses_sqlite and not settings.RaftEnabled:
         say("Nothing is recovered while this host is down: docs/deploy/raft.md adds nodes.")

@@ -267,3 +267,24 @@ def test_an_interrupted_run_restarts_the_thread_that_it_has_stopped(mariadbd, tm
             process.send_signal(ending)
             process.communicate()
         await_replication(replica, client)
+
+
+@long
+def test_a_replica_that_its_master_no_longer_lists_is_started_again(mariadbd, tmp_path):
+    with person_with(mariadbd, tmp_path, 2) as person:
+        person.complete()
+        master, stopped, _ = person.topology.servers
+        execute(stopped, "STOP REPLICA IO_THREAD")
+        wait_until(lambda: master.execute("FLUSH LOGS") or len(master.query("SHOW SLAVE HOSTS")) == 1, 20)
+        assert person.run("--yes").returncode == 0
+        assert stopped.query("SHOW SLAVE STATUS")[0]["Slave_IO_Running"] == "Yes"
+
+
+@long
+def test_a_replica_that_cannot_be_reached_is_not_left_out_silently(mariadbd, tmp_path):
+    with person_with(mariadbd, tmp_path, 2) as person:
+        master, hidden, _ = person.topology.servers
+        hidden.options["report-port"] = port = str(free_port())
+        hidden.restart()
+        wait_until(lambda: port in str(master.query("SHOW SLAVE HOSTS")), 20)
+        assert_refused(person, *person.answers, saying="cannot be read.*setup needs all servers")
