@@ -6,7 +6,7 @@ import json
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 
-from services.config import LoadedConfiguration, Secret, Settings
+from services.config import LoadedConfiguration, Secret, Settings, parse_listen_address
 from services.config.settings import values_in_use
 from services.model.addresses import is_loopback
 from services.model.instance import Instance
@@ -175,7 +175,12 @@ def _unverified_name(settings: Settings, prefix: str) -> Iterator[Weakness]:
 
 
 def _open_integrations(settings: Settings) -> Iterator[Weakness]:
-    if settings.HAProxyAgentAddress and _is_unlimited(settings.HAProxyAgentAllowedNetworks):
+    agent = settings.HAProxyAgentAddress
+    if (
+        agent
+        and not is_loopback(parse_listen_address(agent)[0])
+        and _is_unlimited(settings.HAProxyAgentAllowedNetworks)
+    ):
         allows = "anyone who reaches the agent port can read the servers' roles, and influence a failover"
         yield Weakness("HAProxyAgentAllowedNetworks", allows, {"HAProxyAgentAllowedNetworks": _NETWORK})
     if settings.ZkAddress and not settings.ZkUser:

@@ -23,6 +23,7 @@ from api.cli.setup.terminal import SetupError, confirm, has_terminal, say
 from services.config import ConfigurationError, settings_for
 from services.model.escaping import one_line
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
+from services.model.topology.merging import has_lossless_settings
 from services.mysql.errors import MySQLError
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 from services.planning.setup.model import SetupStep
@@ -91,7 +92,7 @@ class _Setup:
 
     def _dry_run(self, proposal: Proposal) -> int:
         if self._has_work(proposal) or self._steps_at_stop(proposal):
-            print_plan(proposal, self._config)
+            print_plan(proposal, self._config, self._folder)
         else:
             say(f"There is nothing to do for {proposal.alias}.")
         for flag in proposal.unanswered:
@@ -123,7 +124,7 @@ class _Setup:
         changes = [step for step in proposal.steps[: proposal.count] if is_change(step, installed)]
         is_new = self._accepted is None or any(step not in self._accepted for step in changes)
         if is_new:
-            print_plan(proposal, self._config)
+            print_plan(proposal, self._config, self._folder)
         if proposal.unanswered:
             raise SetupError(
                 "\n".join(f"there is no terminal to ask: pass {flag}" for flag in proposal.unanswered)
@@ -172,6 +173,5 @@ class _Setup:
             inventory = survey_all(config.loaded().settings, [master])
         loaded = config.loaded()
         for report in cluster_reports(inventory, loaded, is_manual=self._options.manual_semi_sync):
-            print_survival(
-                report, settings_for(loaded.settings, report["ClusterName"], report["ClusterAlias"])
-            )
+            settings = settings_for(loaded.settings, report["ClusterName"], report["ClusterAlias"])
+            print_survival(report, settings, is_lossless=has_lossless_settings(proposal.found.master))

@@ -25,6 +25,8 @@ class OptionFolder:
         self._path = path
         self.changed: set[InstanceKey] = set()
         """The servers whose visible file this run has written."""
+        self.rewritten: set[InstanceKey] = set()
+        """Those of them that had one before."""
 
     def file_of(self, key: InstanceKey) -> Path:
         return self._path / f"{re.sub(r'[^A-Za-z0-9.-]', '_', str(key))}.cnf"
@@ -38,9 +40,12 @@ class OptionFolder:
             self._write(self._draft_of(server), self._due(server, steps, len(steps)))
 
     def publish(self, server: ServerSetup, steps: Sequence[SetupStep], count: int) -> None:
+        key = server.instance.key
         if not self.is_current(server, steps, count):
-            self._write(self.file_of(server.instance.key), self._due(server, steps, count))
-            self.changed.add(server.instance.key)
+            if key not in self.changed and self.file_of(key).exists():
+                self.rewritten.add(key)
+            self._write(self.file_of(key), self._due(server, steps, count))
+            self.changed.add(key)
         if count == len(steps):
             self._draft_of(server).unlink(missing_ok=True)
 

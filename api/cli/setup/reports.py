@@ -18,7 +18,7 @@ from api.cli.setup.planning import Proposal
 from api.cli.setup.terminal import say
 from services.config import Settings, changed_keys, needs_restart, settings_for
 from services.model.keys import InstanceKey
-from services.model.plurals import pluralize
+from services.model.plurals import name_list, pluralize
 from services.model.topology.merging import has_lossless_settings
 from services.planning.setup import costs
 from services.planning.setup.configuration import REBUILD_SCRIPT, rebuild_script_steps
@@ -27,14 +27,14 @@ from services.planning.setup.option_files import place_of
 
 __all__ = ["Remainder", "print_plan", "print_steps", "print_survival"]
 
-_MARKS = {Action.OPTIONS: "for you, in a ready file", Action.REMOVE_OPTIONS: "that file overrides them"}
+_FILE_ACTIONS = (Action.OPTIONS, Action.REMOVE_OPTIONS)
 
 
 def print_steps(steps: Iterable[SetupStep]) -> None:
     say(*step_lines(map(step_to_wire, merge_steps(list(steps)))))
 
 
-def print_plan(proposal: Proposal, config: ConfigFile) -> None:
+def print_plan(proposal: Proposal, config: ConfigFile, folder: OptionFolder) -> None:
     found, first = proposal.found, list[SetupStep]()
     if config.new_secrets:
         text = f"save {' and '.join(config.new_secrets)} in {config.secrets_path}"
@@ -45,26 +45,36 @@ def print_plan(proposal: Proposal, config: ConfigFile) -> None:
             cost += f"; {costs.OF_KEY['OnLastReplicaLost']}"
         first.append(SetupStep(Action.CONFIGURATION, f"add to {config.path}", lines=lines, cost=cost))
     say(f"The plan for {proposal.alias} ({found.master.key}, {pluralize(len(found.servers), 'server')}):")
-    print_steps([*first, *map(_as_proposed, proposal.steps)])
+    written = {
+        server.instance.key
+        for server in proposal.plan.servers
+        if folder.is_current(server, proposal.steps, len(proposal.steps))
+    }
+    for index, step in enumerate(proposal.steps):
+        is_answered = step.need is Need.GTID_WORKLOAD and index < proposal.count
+        if not (is_answered or (step.action in _FILE_ACTIONS and step.servers[0] in written)):
+            first.append(_as_proposed(step))
+    print_steps(first)
     if proposal.count < len(proposal.steps):
         say(f"This run stops before the step `{proposal.steps[proposal.count].text}`, and says what is left.")
 
 
 def _as_proposed(step: SetupStep) -> SetupStep:
     """Reword the steps that ``check`` addresses to a person."""
+    text, lines = step.text, step.lines
     if step.action is Action.CONFIGURATION:
-        return replace(step, text="add to this cluster's ClusterSettings")
-    if step.need is Need.REPLICATION_PASSWORD:
-        return replace(step, text="store the replication password")
-    if step.action in _MARKS:
-        return replace(step, text=f"{step.text} ({_MARKS[step.action]})")
-    if step.action is Action.RESTART or step.need in (Need.RESTARTS, Need.PERSON_LATER):
-        return replace(step, text=f"{step.text} (for you)")
-    return (
-        replace(step, text=f"{step.text} (with --options-installed)")
-        if step.need is Need.OPTION_FILE
-        else step
-    )
+        text = "add to this cluster's ClusterSettings"
+    elif step.need is Need.REPLICATION_PASSWORD:
+        text = "store the replication password"
+    elif step.action is Action.OPTIONS:
+        text, lines = "write to the option file that you will install", lines[1:]
+    elif step.action is Action.REMOVE_OPTIONS:
+        text = "let that file restore the defaults of these options"
+    elif step.action is Action.RESTART or step.need in (Need.RESTARTS, Need.PERSON_LATER):
+        text += " (for you)"
+    elif step.need is Need.OPTION_FILE:
+        text += " (with --options-installed)"
+    return replace(step, text=text, lines=lines, is_optional=False)
 
 
 class Remainder:
@@ -89,7 +99,8 @@ class Remainder:
         if self._settings.HAProxyAgentAddress and starting:
             yield self._haproxy()
         if self._proposal.plan.due_restart:
-            yield SetupStep(Action.MANUAL, self._proposal.plan.due_restart, lines=(self._rolling_restart(),))
+            text = f"{self._proposal.plan.due_restart}. That switches the master, and cuts its connections"
+            yield SetupStep(Action.MANUAL, text, lines=(self._rolling_restart(),))
         if REBUILD_SCRIPT in self._settings.RebuildProcesses and not Path(REBUILD_SCRIPT).exists():
             yield from rebuild_script_steps({"RebuildProcesses": ()}, self._proposal.plan.servers)
         yield from (
@@ -108,7 +119,9 @@ class Remainder:
             serve = f"orchestray serve --config {shlex.quote(str(self._config.path))}"
             start = "systemctl enable --now orchestray" if is_packaged else serve
             yield SetupStep(
-                Action.MANUAL, "start the node, and wait for OK", lines=(start, "orchestray show")
+                Action.MANUAL,
+                "start the node, and repeat `show` until it says OK",
+                lines=(start, "orchestray show"),
             )
         elif verb := self._refresh(running, settings):
             others = (
@@ -130,22 +143,27 @@ class Remainder:
         )
 
     def _files(self) -> list[SetupStep]:
-        lines, keys = list[str](), list[InstanceKey]()
+        folder, lines, again = self._folder, list[str](), list[InstanceKey]()
         for server in self._proposal.plan.servers:
             key = server.instance.key
-            file = self._folder.file_of(key)
-            if file.exists() and (key in self._folder.changed or not self._options.options_installed):
-                keys.append(key)
+            file, is_due = folder.file_of(key), not (folder.changed or self._options.options_installed)
+            if key in folder.changed or (is_due and file.exists()):
+                again += [key] if key in folder.rewritten else []
                 name, target = shlex.quote(str(file)), shlex.quote(f"root@{key.hostname}:{place_of(server)}")
                 appending = f"# append {name} to the last option file that {key} reads, such as /etc/my.cnf"
                 lines.append(f"scp {name} {target}" if place_of(server) else appending)
         text = "install the option files, without a restart"
-        if self._folder.changed.isdisjoint(keys):
+        if again:
+            text += (
+                f". That of {name_list(again)} has new lines, so install it even if you have done so before"
+            )
+        elif not folder.changed:
             text += ", unless you have done so"
         return [SetupStep(Action.MANUAL, text, lines=tuple(lines))] if lines else []
 
     def _again(self, text: str, *flags: str) -> SetupStep:
         options, words = self._options, ["orchestray", "setup", *dict.fromkeys(self._options.hosts)]
+        words += ["--alias", self._proposal.alias]
         words += ["--config", str(self._config.path)] if self._config.path != PACKAGED_CONFIG else []
         words += ["--admin-file", str(options.admin_file)] if options.admin_file else []
         words += (word for host in options.not_a_server for word in ("--not-a-server", host))
@@ -167,7 +185,7 @@ class Remainder:
         return shlex.join(["orchestray", "rolling-restart", self._proposal.alias, "--command", command])
 
 
-def print_survival(report: dict[str, Any], settings: Settings) -> None:
+def print_survival(report: dict[str, Any], settings: Settings, *, is_lossless: bool) -> None:
     say(f"If the master died now, with a node running: {report['Summary']}")
     for problem in report["Problems"]:
         say(f"  problem: {problem['Message']}")
@@ -175,11 +193,10 @@ def print_survival(report: dict[str, Any], settings: Settings) -> None:
         for fix in fixes:
             say(f"    fix: {fix}")
     if settings.DurabilityPolicy != "unmanaged":
-        when = "Without those problems, and once" if report["Problems"] else "Once"
-        say(
-            f"{when} a node has applied the policy {settings.DurabilityPolicy}, the cluster survives the "
-            "loss of its master with every acknowledged write."
-        )
+        conditions = ["those problems are fixed"] if report["Problems"] else []
+        conditions += [] if is_lossless else [f"a node has applied the policy {settings.DurabilityPolicy}"]
+        subject = f"Once {' and '.join(conditions)}, the" if conditions else "The"
+        say(f"{subject} cluster survives the loss of its master with every acknowledged write.")
         if settings.OnLastReplicaLost == "continue":
             say("Without a replica, writes continue unprotected, and there is no automatic failover.")
     if not (settings.has_authentication or is_api_local(settings)):

@@ -107,17 +107,29 @@ def credentials_steps(
 
 
 def rebuild_script_steps(keys: Mapping[str, Any], servers: Sequence[ServerSetup]) -> Iterator[SetupStep]:
-    if "RebuildProcesses" in keys:
-        text = (
-            "install the rebuild script on each orchestray host; it needs ssh as root to the servers, and "
-            "mariadb-backup on them (docs/operate/rebuild.md)"
-        )
-        lines = (f"orchestray template mariadb-rebuild >{REBUILD_SCRIPT}", f"chmod 755 {REBUILD_SCRIPT}")
-        yield SetupStep(Action.MANUAL, text, lines=lines, need=Need.PERSON_LATER)
-        names = shlex.join(str(server.instance.key) for server in servers)
-        text = "test the script's access on each orchestray host, as the service's user; this changes nothing"
-        test = f"sudo -u orchestray {REBUILD_SCRIPT} --check {names}"
-        yield SetupStep(Action.MANUAL, text, lines=(test,), need=Need.PERSON_LATER)
+    if "RebuildProcesses" not in keys:
+        return
+    hosts = list(dict.fromkeys(server.instance.key.hostname for server in servers))
+    as_service, folder = "runuser -u orchestray --", "/var/lib/orchestray/.ssh"
+    text = (
+        "for rebuilds, install mariadb-backup on the servers. Then on each orchestray host, install the "
+        "rebuild script, and let the service's user log in to the servers as root (docs/operate/rebuild.md)"
+    )
+    lines = (
+        f"orchestray template mariadb-rebuild | install /dev/stdin {REBUILD_SCRIPT}",
+        f"install -d -m 700 -o orchestray -g orchestray /var/lib/orchestray {folder}",
+        f"test -e {folder}/id_ed25519 || {as_service} ssh-keygen -q -t ed25519 -N '' -f {folder}/id_ed25519",
+        f"ssh-keyscan {shlex.join(hosts)} | {as_service} tee -a {folder}/known_hosts",
+        *(
+            f"ssh {shlex.quote(f'root@{host}')} 'cat >>.ssh/authorized_keys' <{folder}/id_ed25519.pub"
+            for host in hosts
+        ),
+    )
+    yield SetupStep(Action.MANUAL, text, lines=lines, need=Need.PERSON_LATER)
+    names = shlex.join(str(server.instance.key) for server in servers)
+    text = "test the script's access on each orchestray host; this changes nothing"
+    test = f"{as_service} {REBUILD_SCRIPT} --check {names}"
+    yield SetupStep(Action.MANUAL, text, lines=(test,), need=Need.PERSON_LATER)
 
 
 def keys_of(step: SetupStep) -> dict[str, Any]:

@@ -36,7 +36,7 @@ def _consistency_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> 
     if master.variables[name] != "ON":
         text = "log the statements that GTIDs do not allow"
         yield from master.sql(text, master.changes({name: "WARN"}), costs.GTID_WARNINGS)
-        text = "let the usual workload run, and correct every statement that the error log warns about"
+        text = "let the usual workload run, and correct what the error log says violates GTID consistency"
         yield SetupStep(Action.MANUAL, text, (master.instance.key,), need=Need.GTID_WORKLOAD)
         yield from master.sql("refuse such statements", master.changes({name: "ON"}), costs.GTID_CONSISTENCY)
         yield from (replica.await_replication() for replica in replicas)
