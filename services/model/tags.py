@@ -19,6 +19,7 @@ from services.model.keys import InstanceKey
 from services.model.records.registrations import InstanceTag
 
 __all__ = [
+    "EFFECTIVE_TAGS",
     "EXPOSED_READERS",
     "FAILED_RECONNECT",
     "INCOMPLETE_COPY",
@@ -28,6 +29,7 @@ __all__ = [
     "RAISED_LIMITS",
     "RETIRED",
     "SKIPPED_TRANSACTION",
+    "TAG_FIELDS",
     "UNVERIFIED_TABLES",
     "InvalidTagError",
     "TagTerm",
@@ -37,26 +39,103 @@ __all__ = [
 ]
 
 INCOMPLETE_COPY = "incomplete-copy"
-"""The tag of a server that may lack data after a rebuild. The server is never promoted or used as a donor."""
 INCOMPLETE_REWIND = "incomplete-rewind"
-"""The tag of a server whose data may not match its GTIDs. It has INCOMPLETE_COPY too, and cannot rejoin."""
 NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
-"""The tag of a server whose rebuild was last refused because CLONE would leave tables empty."""
 SKIPPED_TRANSACTION = "differs-from-master"
-"""The tag of a replica that has skipped a transaction. It is no donor, and the last to be promoted."""
 UNVERIFIED_TABLES = "unverified-tables"
-"""The tag of an old master that crashed with non-transactional tables, which its value names."""
 EXPOSED_READERS = "exposed-readers"
-"""The tag of an old master whose binary log readers may have received transactions that were then lost."""
 MISSING_CHANNEL = "missing-external-channel"
-"""The tag of a master on which the channels to the external sources in its value could not be created."""
 FAILED_RECONNECT = "did-not-reconnect"
-"""The tag of a replica that has not replicated since orchestray restarted its IO thread, with that time."""
 RAISED_LIMITS = "raised-limits"
-"""The tag of a server whose connection limits were raised while its commits waited, with their values."""
 RETIRED = "retired"
-"""The tag of a server that was removed for good. It is rediscovered only if it replicates again."""
 _NEGATION_PREFIXES = ("~", "!")
+
+
+@dataclass(frozen=True, slots=True)
+class EffectiveTag:
+    """A tag that holds a state of its server. The manual lists the texts."""
+
+    name: str
+    field: str
+    """The field of ``Instance`` that shows the tag, or "" if a record of its own does."""
+    meaning: str
+    effect: str
+    empty_value: str | None = None
+    """If set, the field gets the tag's value, or this in place of an empty one. Otherwise it is a flag."""
+
+    def field_value(self, value: str | None) -> str | bool:
+        """``value`` is None if the server lacks the tag."""
+        if self.empty_value is None:
+            return value is not None
+        return "" if value is None else value or self.empty_value
+
+
+EFFECTIVE_TAGS = (
+    EffectiveTag(
+        INCOMPLETE_COPY,
+        "has_incomplete_copy",
+        "The server may lack data after a rebuild",
+        "It is not promoted, serves no reads, and is no donor",
+    ),
+    EffectiveTag(
+        INCOMPLETE_REWIND,
+        "is_half_rewound",
+        f"Its data may not match its GTIDs after a rewind. It has `{INCOMPLETE_COPY}` too",
+        "It cannot rejoin",
+    ),
+    EffectiveTag(
+        NEEDS_ACCEPT_LOSS,
+        "needs_accept_loss",
+        "Its last rebuild was refused, because CLONE would leave tables empty",
+        "The advised `rebuild` has `--accept-loss`",
+    ),
+    EffectiveTag(
+        SKIPPED_TRANSACTION,
+        "has_skipped_transaction",
+        "The replica has skipped a transaction",
+        "It is no donor, and the last to be promoted",
+    ),
+    EffectiveTag(
+        UNVERIFIED_TABLES,
+        "unverified_tables",
+        "The old master crashed with the non-transactional tables that the value names",
+        "It is no donor, and the last to be promoted",
+        empty_value="unknown",
+    ),
+    EffectiveTag(
+        EXPOSED_READERS,
+        "",
+        "Readers of the old master's binary log may have received transactions that were then lost",
+        "It has a warning that names them",
+    ),
+    EffectiveTag(
+        MISSING_CHANNEL,
+        "missing_sources",
+        "A promotion could not create the channels to the external sources that the value names",
+        "The master has a warning",
+        empty_value="",
+    ),
+    EffectiveTag(
+        FAILED_RECONNECT,
+        "has_failed_reconnect",
+        "The replica has not replicated since orchestray restarted its IO thread. The value is that time",
+        "Optional restarts of the other replicas' IO threads wait",
+    ),
+    EffectiveTag(
+        RAISED_LIMITS,
+        "raised_limits",
+        "Its connection limits were raised while commits waited. The value has the limits",
+        "The leader restores them",
+        empty_value="",
+    ),
+    EffectiveTag(
+        RETIRED,
+        "is_retired",
+        "The server was removed for good",
+        "It is discovered again only if it replicates",
+    ),
+)
+TAG_FIELDS = tuple(tag.field for tag in EFFECTIVE_TAGS if tag.field)
 
 
 class InvalidTagError(ValueError):

@@ -16,6 +16,7 @@ from services.model.records.exposure import Exposure
 from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 from services.model.records.replication_logins import LoginTest
 from services.model.server_runs import is_same_run
+from services.model.tags import EFFECTIVE_TAGS, RETIRED
 from services.monitoring.inventory import Inventory
 from services.store.durability_records import Records
 from services.store.registrations import RegistrationStore
@@ -45,24 +46,12 @@ class CurrentRegistrations:
     unresolves: tuple[HostnameUnresolve, ...] = ()
     durability: Mapping[str, Records] = field(default_factory=dict)
     """The durability records, keyed by cluster id."""
-    incomplete: frozenset[InstanceKey] = frozenset()
-    """Servers whose data copy is incomplete."""
-    unclonable: frozenset[InstanceKey] = frozenset()
-    """Servers on which CLONE would leave tables empty."""
-    differing: frozenset[InstanceKey] = frozenset()
-    """Servers that have skipped a transaction."""
-    unverified: Mapping[InstanceKey, str] = field(default_factory=dict)
-    """The names of the tables that a crash may have changed, by server."""
-    missing_sources: Mapping[InstanceKey, str] = field(default_factory=dict)
-    """The external sources to which a promotion could not create channels, by promoted server."""
-    raised_limits: Mapping[InstanceKey, str] = field(default_factory=dict)
+    tagged: Mapping[str, Mapping[InstanceKey, str]] = field(default_factory=dict)
+    """The values of the tags that have an effect, by name and server."""
     exposures: tuple[Exposure, ...] = ()
     login_tests: Mapping[str, LoginTest] = field(default_factory=dict)
     """The results by cluster id."""
     declined: tuple[DeclinedRepair, ...] = ()
-    half_rewound: frozenset[InstanceKey] = frozenset()
-    retired: frozenset[InstanceKey] = frozenset()
-    failed_reconnects: frozenset[InstanceKey] = frozenset()
     unrouted: frozenset[InstanceKey] = frozenset()
     """Servers that HAProxy's writer checks do not name. Only the leader knows them."""
     backends: frozenset[InstanceKey] = frozenset()
@@ -85,19 +74,14 @@ class CurrentRegistrations:
         names = {row.hostname: row.unresolved_hostname for row in self.unresolves if row.expires_at > now}
         inventory.claim_names({unresolved: host for host, unresolved in names.items()})
         records = self._durability_of_masters(inventory)
-        incomplete, unclonable = set(map(resolve, self.incomplete)), set(map(resolve, self.unclonable))
-        keys = {*incomplete, *unclonable, *records, *rules, *downtimes, *maintenances, *inventory.registered}
-        differing = set(map(resolve, self.differing))
-        inventory.retired = retired = frozenset(map(resolve, self.retired))
-        half_rewound = set(map(resolve, self.half_rewound))
-        keys |= (failed_reconnects := set(map(resolve, self.failed_reconnects)))
-        keys |= self.backends | differing | half_rewound | retired | self.unrouted
-        unverified = {resolve(key): tables or "unknown" for key, tables in self.unverified.items()}
-        missing = {resolve(key): sources for key, sources in self.missing_sources.items()}
-        exposures = self._exposures_by_server(inventory)
-        declined = self._current_declines(inventory)
-        raised = {resolve(key): limits for key, limits in self.raised_limits.items()}
-        keys.update(unverified, missing, exposures, declined, raised)
+        tagged = {
+            tag.name: {resolve(key): value for key, value in self.tagged.get(tag.name, {}).items()}
+            for tag in EFFECTIVE_TAGS
+        }
+        inventory.retired = frozenset(tagged[RETIRED])
+        exposures, declined = self._exposures_by_server(inventory), self._current_declines(inventory)
+        keys = {*records, *rules, *downtimes, *maintenances, *inventory.registered, *exposures, *declined}
+        keys.update(self.backends, self.unrouted, *tagged.values())
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -108,18 +92,14 @@ class CurrentRegistrations:
                 **_downtime_fields(downtimes.get(key)),
                 "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
                 "holds_backend": key in self.backends,
-                "has_incomplete_copy": key in incomplete,
-                "has_skipped_transaction": key in differing,
-                "unverified_tables": unverified.get(key, ""),
-                "missing_sources": missing.get(key, ""),
+                **{
+                    tag.field: tag.field_value(tagged[tag.name].get(key))
+                    for tag in EFFECTIVE_TAGS
+                    if tag.field
+                },
                 "exposures": exposures.get(key, ()),
                 "declined_repair": declined.get(key, ""),
-                "is_half_rewound": key in half_rewound,
-                "has_failed_reconnect": key in failed_reconnects,
-                "raised_limits": raised.get(key, ""),
-                "is_retired": key in retired,
                 "is_unrouted": key in self.unrouted,
-                "needs_accept_loss": key in unclonable,
                 "unresolved_hostname": names.get(key.hostname, ""),
                 "durability": records.get(key, NO_RECORD),
             }

@@ -18,13 +18,13 @@ _POLL_SECONDS = 2.0
 
 async def untag_reconnected(
     tagged: Mapping[InstanceKey, str], known: Mapping[InstanceKey, Instance], store: TagStore
-) -> frozenset[InstanceKey]:
-    """Return the servers that keep the tag. Raises StoreError."""
+) -> dict[InstanceKey, str]:
+    """Return the tags that remain. Raises StoreError."""
     left = set(tagged)
     for key, failed_at in tagged.items():
         if key in known and _has_reconnected(known[key], failed_at):
             left.difference_update(await store.remove(TagTerm(FAILED_RECONNECT, failed_at), key=key))
-    return frozenset(left)
+    return {key: tagged[key] for key in left}
 
 
 def _has_reconnected(server: Instance, failed_at: str) -> bool:

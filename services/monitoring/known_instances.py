@@ -12,6 +12,7 @@ from services.analysis.policy import AnalysisPolicy
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.durability_record import Protection
+from services.model.tags import TAG_FIELDS
 from services.model.topology.live_topology import LiveTopology
 from services.model.topology.tree import TreePolicy
 from services.monitoring.poll_changes import partial_failure
@@ -94,24 +95,19 @@ class KnownInstances:
                 del self._partial_failures[ended]
 
 
+_tag_fields = attrgetter(*TAG_FIELDS)
+
+
 def _is_registered(instance: Instance) -> bool:
     return bool(
         instance.is_downtimed
         or instance.promotion_rule != "neutral"
         or instance.maintenance
         or instance.holds_backend
-        or instance.has_incomplete_copy
-        or instance.has_skipped_transaction
-        or instance.unverified_tables
-        or instance.missing_sources
+        or any(_tag_fields(instance))
         or instance.exposures
         or instance.declined_repair
-        or instance.is_half_rewound
-        or instance.has_failed_reconnect
-        or instance.raised_limits
-        or instance.is_retired
         or instance.is_unrouted
-        or instance.needs_accept_loss
         or instance.unresolved_hostname
         or instance.durability.protection is not Protection.UNRECORDED
     )

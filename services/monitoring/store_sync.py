@@ -14,16 +14,9 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.tags import (
+    EFFECTIVE_TAGS,
     EXPOSED_READERS,
     FAILED_RECONNECT,
-    INCOMPLETE_COPY,
-    INCOMPLETE_REWIND,
-    MISSING_CHANNEL,
-    NEEDS_ACCEPT_LOSS,
-    RAISED_LIMITS,
-    RETIRED,
-    SKIPPED_TRANSACTION,
-    UNVERIFIED_TABLES,
 )
 from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
@@ -44,18 +37,6 @@ from services.store.store import Store
 __all__ = ["StoreSync"]
 
 _log = structlog.get_logger(__name__)
-_EFFECTIVE_TAGS = (
-    RAISED_LIMITS,
-    FAILED_RECONNECT,
-    INCOMPLETE_COPY,
-    NEEDS_ACCEPT_LOSS,
-    SKIPPED_TRANSACTION,
-    RETIRED,
-    INCOMPLETE_REWIND,
-    UNVERIFIED_TABLES,
-    MISSING_CHANNEL,
-    EXPOSED_READERS,
-)
 _UNROUTED_SECONDS = 10.0
 """How long the gateway's report of unrouted servers holds. It is repeated while there are any."""
 _WRITE_LAG_TOLERANCE = 20
@@ -226,7 +207,7 @@ class StoreSync:
             self.clusters.read(),
             CurrentRegistrations.read(store.registrations, utc_now()),
             store.durability.load(),
-            store.tags.values_of(*_EFFECTIVE_TAGS),
+            store.tags.values_of(*(tag.name for tag in EFFECTIVE_TAGS)),
             LOGIN_TESTS.read(store),
             DECLINED_REPAIRS.read(store),
         )
@@ -234,15 +215,7 @@ class StoreSync:
         registrations = replace(
             registrations,
             durability=durability,
-            incomplete=frozenset(tagged[INCOMPLETE_COPY]),
-            unclonable=frozenset(tagged[NEEDS_ACCEPT_LOSS]),
-            differing=frozenset(tagged[SKIPPED_TRANSACTION]),
-            retired=frozenset(tagged[RETIRED]),
-            failed_reconnects=frozenset(tagged[FAILED_RECONNECT]),
-            half_rewound=frozenset(tagged[INCOMPLETE_REWIND]),
-            unverified=tagged[UNVERIFIED_TABLES],
-            missing_sources=tagged[MISSING_CHANNEL],
-            raised_limits=tagged[RAISED_LIMITS],
+            tagged=tagged,
             exposures=await read_exposures(store, tagged[EXPOSED_READERS]),
             login_tests=login_tests,
             declined=tuple(declined.values()),
@@ -254,7 +227,9 @@ class StoreSync:
                 registrations.downtimes, topology, self._store.registrations, self._event
             )
             failed = await untag_reconnected(tagged[FAILED_RECONNECT], self._inventory.instances, store.tags)
-            registrations = replace(registrations, downtimes=remaining, failed_reconnects=failed)
+            registrations = replace(
+                registrations, downtimes=remaining, tagged={**tagged, FAILED_RECONNECT: failed}
+            )
         recoveries_enabled = await self._store.registrations.recoveries_enabled(utc_now())
         if self._in_raft or not self.is_leader:
             has_changed = self._mirror_stored_servers(await self._store.instances.keys())

@@ -13,6 +13,7 @@ from services.analysis.catalog import CATALOG, Consequence, Severity, severity_o
 from services.analysis.codes import AnalysisCode
 from services.model.advice import commands_of
 from services.model.keys import InstanceKey
+from services.model.tags import EFFECTIVE_TAGS
 from tests.support.paths import ROOT
 
 _NOTICE = "<!-- Written by python -m tests.unit.docs_references -->"
@@ -106,7 +107,19 @@ def commands() -> str:
     ))  # fmt: skip
 
 
+def tags() -> str:
+    lines = [
+        "# Tags that have an effect", "", _NOTICE, "",
+        "orchestray keeps these states as tags, so do not use their names for your own. A tag counts",
+        "whatever its value. `orchestray -c untag -i SERVER -t NAME` ends its effect.", "",
+        "| tag | meaning | effect |", "|---|---|---|",
+        *(f"| `{tag.name}` | {tag.meaning} | {tag.effect} |" for tag in EFFECTIVE_TAGS),
+    ]  # fmt: skip
+    return "\n".join([*lines, ""])
+
+
 PAGES = {
+    ROOT / "docs/reference/tags.md": tags,
     ROOT / "docs/reference/commands.md": commands,
     ROOT / "docs/reference/findings.md": findings,
     _RUNBOOK: runbook,

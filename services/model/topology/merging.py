@@ -16,6 +16,7 @@ from services.model.progress import progress_fields
 from services.model.records.cluster_record import ClusterKind
 from services.model.records.departure import NO_POSITION
 from services.model.server_runs import is_same_run
+from services.model.tags import TAG_FIELDS
 
 __all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
 
@@ -39,24 +40,16 @@ _REGISTERED = (
     "downtimed_at",
     "maintenance",
     "holds_backend",
-    "has_incomplete_copy",
-    "has_skipped_transaction",
-    "unverified_tables",
-    "missing_sources",
     "memory_loss",
     "exposures",
     "login_test",
     "declined_repair",
     "unreceived_seconds",
-    "is_half_rewound",
-    "has_failed_reconnect",
-    "raised_limits",
-    "is_retired",
     "is_unrouted",
-    "needs_accept_loss",
     "unresolved_hostname",
     "durability",
     "cluster_record",
+    *TAG_FIELDS,
 )
 
 
