@@ -42,8 +42,7 @@ __all__ = ["run"]
 
 _UP_SECONDS = 180.0
 _UP_AFTER_KILL_SECONDS = 30.0
-"""The time left for a start in which a process was killed. It does not grow with the load, which restarts
-cause themselves. Ray also waits ten minutes before it replaces a worker that died while registering."""
+"""The time left for a start in which a process was killed. It ignores the load, which the restarts cause."""
 _DOWN_SECONDS = 4.0
 _RELOAD_SECONDS = 30.0
 _KILL_SECONDS = 3.0
@@ -277,6 +276,8 @@ class _Supervisor:
                 self._is_up = False
                 raise HeadFailedError(head.describe_exit())
             self._killed.report()
+            if actor := self._killed.unreplaced_actor(settings.node_directory()):
+                raise HeadFailedError(f"Ray has not replaced the killed {actor} actor, so the node exits")
         self._output.say("stopping")
         return 0
 

@@ -64,6 +64,20 @@ def test_a_killed_actor_is_logged_with_its_signal_and_a_normal_stop_is_not(make_
     assert "memory" not in node.log_text
 
 
+def test_a_node_exits_if_a_killed_actor_is_not_replaced(make_node: MakeNode) -> None:
+    """Pausing the fork server has the same effect as the death of a worker that is still starting."""
+    node = make_node().start()
+    leader = node.actor("leader")
+    for pid, title in node.tracker.processes().items():
+        if "actors.processes.head" in title:
+            with suppress(ProcessLookupError):
+                Process.of(pid).signal(signal.SIGSTOP)
+    assert leader.signal(signal.SIGKILL)
+    assert node.wait_exit(75) == 1
+    assert "Ray has not replaced the killed Leader actor" in node.log_text
+    assert_nothing_left(node)
+
+
 def test_a_start_whose_processes_keep_dying_fails_with_few_log_lines(make_node: MakeNode) -> None:
     node, began = make_node().launch(), time.monotonic()
     wait_until(lambda: _kill_actors(node) or node.exited, 40, lambda: node.log_text)
