@@ -20,7 +20,7 @@ from services.mysql.privileges import (
     missing_feature_privileges,
     missing_privileges,
 )
-from services.planning.credentials import CREDENTIALS_QUERY, CREDENTIALS_TABLE
+from services.planning.credentials import CREDENTIALS_QUERY
 from services.planning.setup.boot import BootRisk, boot_notes, boot_risks, due_restart
 from services.planning.setup.configuration import missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
@@ -33,6 +33,7 @@ __all__ = ["SetupPlan", "all_grants", "read_setup", "read_setup_plan"]
 
 _TIMEOUT_SECONDS = 5.0
 _TABLE_ACCESS_DENIED = 1142
+_CREDENTIALS_ROW = f"SELECT 1 FROM ({CREDENTIALS_QUERY}) AS credentials"  # noqa: S608
 _PERSISTED = (
     "SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables"
 )
@@ -146,7 +147,7 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
             }
             origins = await _select(connection, _UNCHANGED_MARIADB if server.is_mariadb else _UNCHANGED_MYSQL)
             uses_table = settings.ReplicationCredentialsQuery == CREDENTIALS_QUERY
-            has_row = uses_table and bool(await _select(connection, f"SELECT 1 FROM {CREDENTIALS_TABLE}"))  # noqa: S608
+            has_row = uses_table and bool(await _select(connection, _CREDENTIALS_ROW))
             channels = await _select(connection, dialect_for(version).channels)
     except MySQLError:
         return None

@@ -18,6 +18,8 @@ class MemoryTables:
     """Whether the account sees all tables."""
     can_open_unlogged: bool = False
     """Whether the account can keep the emptying out of the binary log, which only MariaDB allows."""
+    marks_emptying: bool = True
+    """Whether a comment tells the server's own statement from a client's."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Collection
 from contextlib import suppress
 
 from services.model.keys import InstanceKey
 from services.model.memory_tables import MemoryTables
 from services.model.row_changes import TableName
 from services.model.transactions import TransactionSet
+from services.model.versions import Version
 from services.mysql.binlog_dump import DumpError, prepare_dump
 from services.mysql.binlog_events import TooLargeError, TransactionCopier
 from services.mysql.catalog import IN_USER_SCHEMA
@@ -38,8 +38,9 @@ _EMPTYING = re.compile(
     % (_NAME, _NAME),
     re.DOTALL,
 )
-"""The statements of MySQL and of MariaDB, with the event's optional checksum. MariaDB adds the comment only
-from 10.11.17, 11.4.11 and 11.8.7. Without it a client may have sent the statement, to the same effect."""
+"""The statements of MySQL and of MariaDB, with the event's optional checksum."""
+_COMMENTS_SINCE = ((10, 11, 17), (11, 4, 11), (11, 8, 7))
+"""The first releases of MariaDB's series that add the comment."""
 
 
 async def read_memory_tables(key: InstanceKey, login: Login) -> MemoryTables:
@@ -53,6 +54,16 @@ async def read_memory_tables(key: InstanceKey, login: Login) -> MemoryTables:
         tuple(TableName(row["db"], row["name"]) for row in rows),
         is_complete=sees_all_tables(grants),
         can_open_unlogged=may_skip_log and "mariadb" in server["version"].lower(),
+        marks_emptying=_marks_emptying(server["version"]),
+    )
+
+
+def _marks_emptying(version: str) -> bool:
+    numbers = Version.parse(version).numbers
+    if "mariadb" not in version.lower():
+        return numbers >= (8,)
+    return numbers >= (12, 3, 2) or any(
+        numbers[:2] == since[:2] and numbers >= since for since in _COMMENTS_SINCE
     )
 
 
@@ -78,7 +89,7 @@ async def prove_emptying(
 
     A table that the account cannot see counts as a MEMORY table on the word of the server's comment.
     """
-    proof = _Proof(gtids, found.tables if found.is_complete else None)
+    proof = _Proof(gtids, found)
     connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
     try:
         request = await prepare_dump(connection, gtids)
@@ -96,10 +107,12 @@ async def prove_emptying(
 class _Proof:
     """Reads a dump until each wanted transaction has proved to be one emptying, or one has not."""
 
-    def __init__(self, gtids: TransactionSet, tables: Collection[TableName] | None) -> None:
+    def __init__(self, gtids: TransactionSet, found: MemoryTables) -> None:
         self.emptied: list[TableName] = []
         self.is_refuted = False
-        self._tables, self._copier = tables, TransactionCopier(gtids, self._take, _MAX_BYTES)
+        self._tables = found.tables if found.is_complete else None
+        self._needs_comment = found.marks_emptying or not found.is_complete
+        self._copier = TransactionCopier(gtids, self._take, _MAX_BYTES)
 
     @property
     def is_complete(self) -> bool:
@@ -118,7 +131,7 @@ class _Proof:
             data = data[struct.unpack_from("<I", data, 9)[0] :]
         if data[4] in _GTIDS:
             return
-        table = _emptied_table(data, needs_comment=self._tables is None)
+        table = _emptied_table(data, needs_comment=self._needs_comment)
         if table is None or (self._tables is not None and table not in self._tables):
             self.is_refuted = True
         else:
@@ -130,7 +143,12 @@ def _emptied_table(event: bytes, *, needs_comment: bool) -> TableName | None:
         return None
     schema_bytes, _, status_bytes = struct.unpack_from("<BHH", event, _HEADER_BYTES + 8)
     match = _EMPTYING.fullmatch(event, _HEADER_BYTES + _QUERY_HEADER_BYTES + status_bytes + schema_bytes + 1)
-    if match is None or (needs_comment and not match[3]):
+    if match is None:
+        return None
+    is_quoted = all(
+        name[:1] in b'`"' for name in match.group(1, 2)
+    )  # as the server writes it, unlike most people
+    if not match[3] and (needs_comment or not is_quoted):
         return None
     return TableName(_unquoted(match[1]), _unquoted(match[2]))
 

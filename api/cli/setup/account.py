@@ -17,14 +17,16 @@ from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_text
-from services.planning.credentials import CREDENTIALS_TABLE
+from services.planning.credentials import CREDENTIALS_QUERY, CREDENTIALS_TABLE
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
+from services.planning.setup.proxy_account import uses_sha2_check
 from services.policies.logins import login
 
 __all__ = ["NodeAccount", "ReplicationAccount"]
 
 _SECONDS = 10.0
 _HASHES_REFUSED = 1290  # by strict_password_validation
+_LOGGED = "if a password policy refuses hashes, MariaDB writes the password to its binary log"
 _NATIVE = "mysql_native_password"
 
 
@@ -45,7 +47,7 @@ class NodeAccount:
         self._having = {key for key in hosts if host in hosts[key]}
         self._is_everywhere = len(self._having) == len(hosts)
         self.name = f"{quoted_text(self._login.user)}@{quoted_text(host)}"
-        self.has_replication_row = False
+        self._servers, self._query = found.servers, query
         if not (self._is_everywhere or self._login.password):
             raise SetupError(
                 f"{self.name} would have no password: set MySQLTopologyPassword in {config.path}"
@@ -81,7 +83,6 @@ class NodeAccount:
         """Read a server with the administrator's ``settings``, and add what this account lacks."""
         if (seen := await read_setup(server, settings)) is None:
             return None
-        self.has_replication_row |= server is self._master and seen.has_credentials_row
         own_settings = replace(settings, **{name: getattr(self._settings, name) for name in LOGIN_KEYS})
         own = await read_setup(server, own_settings) if server.key in self._having else None
         return replace(
@@ -95,21 +96,37 @@ class NodeAccount:
         """A GRANT would stop a replica that lacks the account, so it is created there too."""
         text = "create the node's account, with the saved password"
         line = f"CREATE USER IF NOT EXISTS {self.name} IDENTIFIED BY '…' PASSWORD EXPIRE NEVER"
-        step = SetupStep(Action.SQL, text, (self._master.key,), (line,), need=Need.ACCOUNT_PASSWORD)
+        cost = _LOGGED if self._master.is_mariadb else ""
+        step = SetupStep(
+            Action.SQL, text, (self._master.key,), (line,), cost=cost, need=Need.ACCOUNT_PASSWORD
+        )
         return [] if self._is_everywhere else [step]
 
     def create(self) -> None:
         def identify(by: str) -> None:
-            statement = f"CREATE USER IF NOT EXISTS {self.name} IDENTIFIED BY {by} PASSWORD EXPIRE NEVER"
+            statement = f"CREATE USER IF NOT EXISTS {self.name} IDENTIFIED {by} PASSWORD EXPIRE NEVER"
             self._admin.run(self._master.key, [statement], has_secret=True)
 
         if self._master.is_mariadb:  # it logs the statement as it is
             try:
-                return identify(f"PASSWORD '{_native_hash(self._login.password)}'")
+                return identify(f"BY PASSWORD '{_native_hash(self._login.password)}'")
             except StatementError as error:
                 if error.errno != _HASHES_REFUSED:
                     raise
-        return identify(quoted_text(self._login.password))
+        # The master's default may be a plugin that a newer replica lacks.
+        plugin = (
+            "WITH caching_sha2_password " if uses_sha2_check(one.version for one in self._servers) else ""
+        )
+        return identify(f"{plugin}BY {quoted_text(self._login.password)}")
+
+    def verify_on(self, replica: Instance) -> None:
+        """Raise SetupError if a replica that has caught up lacks the account."""
+        if not self._admin.read(replica.key, self._query):
+            raise SetupError(
+                f"the account {self.name} has not reached {replica.key}, probably because of a filter such "
+                "as binlog_do_db or replicate_wild_ignore_table: remove that, or follow the plan of "
+                "`orchestray check` by hand"
+            )
 
 
 class ReplicationAccount:
@@ -126,6 +143,13 @@ class ReplicationAccount:
         rows = self._admin.read(self._replica.key, query) if query else []
         return str(rows[0]["password"] or "") if rows else ""
 
+    def password_in_table(self) -> str | None:
+        try:
+            rows = self._admin.read(self._master.key, CREDENTIALS_QUERY)
+        except StatementError:  # there is no such table yet
+            return None
+        return str(rows[0]["password"]) if rows else None
+
     def is_wrong(self, password: str) -> bool:
         """Compare hashes where that is possible, because a failed login could lock the account."""
         rows = self._admin.read(
@@ -139,7 +163,7 @@ class ReplicationAccount:
 
     def store(self, password: str) -> None:
         values = f"{quoted_text(self.user)}, CONVERT(X'{password.encode().hex()}' USING utf8mb4)"
-        statement = f"REPLACE INTO {CREDENTIALS_TABLE} VALUES ({values})"  # noqa: S608
+        statement = f"REPLACE INTO {CREDENTIALS_TABLE} (user, password) VALUES ({values})"  # noqa: S608
         self._admin.run(self._master.key, [statement], has_secret=True)
 
 

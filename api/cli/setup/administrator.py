@@ -31,7 +31,7 @@ _CONNECT_SECONDS = 10.0
 _STATEMENT_SECONDS = 120.0
 _SESSION = "SET SESSION lock_wait_timeout = 5"
 """A statement that waits for a lock can hold up the statements behind it."""
-_NO_LOG = "SET SESSION sql_log_off = 1"
+_NO_LOG = "SET SESSION sql_log_off = 1, long_query_time = 3600"
 
 
 class Administrator:

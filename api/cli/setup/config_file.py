@@ -14,7 +14,7 @@ from typing import Any
 
 from api.cli.setup.files import write_file
 from api.cli.setup.options import PACKAGED_CONFIG
-from api.cli.setup.terminal import say
+from api.cli.setup.terminal import SetupError, say
 from services.config import LoadedConfiguration, from_mapping
 from services.config.environment_file import read_environment
 from services.config.files import read_json_object, read_text
@@ -39,7 +39,11 @@ class ConfigFile:
         self._pairs = list(read_json_object(self.path)[0].pairs) if self.existed else []
         self._saved = list(self._pairs)
         self._needs_backup = self.existed
-        self.secrets_path = Path(self._get("EnvironmentFile") or self.path.with_name("secrets.env"))
+        if not isinstance(named := self._get("EnvironmentFile") or "", str):
+            raise SetupError(
+                f"{self.path}: EnvironmentFile: is not a string; write the file's path in quotes"
+            )
+        self.secrets_path = Path(named) if named else self.path.with_name("secrets.env")
         self._variables = read_environment(self.secrets_path) if self.secrets_path.exists() else {}
         self._new_variables: dict[str, str] = {}
         if not self.existed:

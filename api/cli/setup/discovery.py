@@ -12,11 +12,12 @@ from api.cli.setup.administrator import Administrator, addresses_of
 from api.cli.setup.options import Options
 from api.cli.setup.terminal import SetupError, confirm, has_terminal
 from services.config import Settings
-from services.model.addresses import is_allowed
+from services.model.addresses import endpoint_matches, is_allowed
 from services.model.cluster import Cluster
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
+from services.model.reported_replica import ReportedReplica
 from services.monitoring.inventory import Inventory
 
 __all__ = ["FoundCluster", "find_cluster", "typed_servers"]
@@ -37,10 +38,10 @@ class FoundCluster:
         return "" if self.cluster.alias == self.cluster.name else self.cluster.alias
 
     @property
-    def unseen_server_ids(self) -> list[int]:
-        """Return the ids of the connected replicas and readers that are none of the servers."""
-        listed = {row.server_id for server in self.servers for row in server.registered_replicas}
-        return sorted(listed - {server.server_id for server in self.servers})
+    def unseen(self) -> list[ReportedReplica]:
+        """Return the connected replicas and readers that are none of the servers."""
+        seen = {server.server_id for server in self.servers}
+        return [row for one in self.servers for row in one.registered_replicas if row.server_id not in seen]
 
 
 def typed_servers(options: Options, settings: Settings) -> dict[InstanceKey, list[str]]:
@@ -75,7 +76,7 @@ def find_cluster(
         }
         if not _confirm_hosts(unconfirmed, admin, options, settings):
             found = _only_cluster(inventory, seeds, admin, options)
-            _refuse_unseen_replicas(found, options)
+            _refuse_unseen_replicas(found, options, settings)
             return found
     raise SetupError("the servers keep reporting more hosts: name all servers on the command line")
 
@@ -161,11 +162,18 @@ def _only_cluster(
     return FoundCluster(cluster, master, servers)
 
 
-def _refuse_unseen_replicas(found: FoundCluster, options: Options) -> None:
-    unseen = found.unseen_server_ids
-    if len(unseen) > len(options.not_a_server):
+def _refuse_unseen_replicas(found: FoundCluster, options: Options, settings: Settings) -> None:
+    """A reader without a report_host cannot be matched to its host, so those are only counted."""
+    filters = (*settings.DiscoveryIgnoreReplicaHostnameFilters, *settings.DiscoveryIgnoreHostnameFilters)
+    unseen = [
+        row
+        for row in found.unseen
+        if row.hostname not in options.not_a_server
+        and not (row.hostname and endpoint_matches(filters, InstanceKey(row.hostname, row.port)))
+    ]
+    if any(row.hostname for row in unseen) or len(unseen) > max(len(options.not_a_server), len(filters)):
         raise SetupError(
-            f"the replica with the server_id {unseen[0]} cannot be read, and {_NEEDS_ALL}: make it listen on "
-            "the network (bind_address), let the administrator log in there, and name it on the command "
-            "line. For a reader that is no server, pass --not-a-server HOST"
+            f"the replica with the server_id {unseen[0].server_id} cannot be read, and {_NEEDS_ALL}: make it "
+            "listen on the network (bind_address), let the administrator log in there, and name it on the "
+            "command line. For a reader that is no server, pass --not-a-server HOST"
         )

@@ -10,7 +10,8 @@ from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.planning import Proposal
 from api.cli.setup.terminal import SetupError, say
-from api.cli.setup.waits import Waits
+from api.cli.setup.waits import WaitExpiredError, Waits
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.errors import MySQLError
 from services.planning.setup.configuration import keys_of
@@ -19,13 +20,14 @@ from services.planning.setup.unattended import is_change, reversals
 
 __all__ = ["Job"]
 
-_SPREAD_SECONDS = 30.0
+_BRIEF_SECONDS = 30.0
 
 
 class Job:
     def __init__(self, proposal: Proposal, admin: Administrator, config: ConfigFile) -> None:
         self._proposal, self._admin, self._config = proposal, admin, config
         self._waits = Waits(admin, proposal.found.servers)
+        self._brief_waits = Waits(admin, proposal.found.servers, _BRIEF_SECONDS)
         self._owed: dict[InstanceKey, list[str]] = {}
 
     def run(self, installed: Collection[InstanceKey]) -> None:
@@ -38,11 +40,18 @@ class Job:
                     self._wait(step)
         finally:
             self._restore()
-        waits = Waits(self._admin, self._proposal.found.servers, _SPREAD_SECONDS)
-        with suppress(SetupError):  # the next survey reports a replica that lacks the account
-            for server in self._proposal.found.servers:
-                if server.is_replica and not server.sql_delay_seconds:
-                    waits.for_replication(server.key)
+        self._caught_up_replicas()
+
+    def _caught_up_replicas(self, *, running: bool = False) -> list[Instance]:
+        """Give the replicas a moment to apply what was done. Raises SetupError if one has stopped."""
+        caught_up = []
+        for server in self._proposal.found.servers:
+            is_due = server.replication_running if running else server.is_replica
+            if is_due and not server.sql_delay_seconds:
+                with suppress(WaitExpiredError):
+                    self._brief_waits.for_replication(server.key)
+                    caught_up.append(server)
+        return caught_up
 
     def _change(self, step: SetupStep) -> None:
         if step.action is Action.CONFIGURATION:
@@ -58,10 +67,14 @@ class Job:
         say(f"{key}: {step.text}")
         if step.need is Need.ACCOUNT_PASSWORD:
             self._proposal.account.create()
+            for replica in self._caught_up_replicas(running=True):  # a GRANT would stop one that lacks it
+                self._proposal.account.verify_on(replica)
             return
         self._owed[key] = [*reversals(step.lines), *self._owed.get(key, ())]
         self._admin.run(key, step.lines)
         self._owed[key] = [owed for owed in self._owed[key] if not any(map(owed.startswith, step.lines))]
+        if any(line.startswith("START ") for line in step.lines):
+            self._brief_waits.for_receiver(key)
 
     def _wait(self, step: SetupStep) -> None:
         if step.action is Action.AWAIT_REPLICATION:
@@ -69,7 +82,7 @@ class Job:
         elif step.action is Action.AWAIT_VALUE:
             self._waits.for_value(step.servers[0], step.lines[0], step.expected)
         elif step.need is Need.APPLIED_RELAY_LOG:
-            self._waits.for_relay_log(step.servers[0])
+            self._brief_waits.for_relay_log(step.servers[0])
 
     def _restore(self) -> None:
         for key, statements in self._owed.items():

@@ -81,6 +81,10 @@ class _Setup:
             if self._steps_at_stop(proposal):
                 break
             proposal = self._propose()
+        else:
+            if self._has_work(proposal):
+                print_plan(proposal, self._config, self._folder)
+                raise SetupError("these steps have had no effect, perhaps because of a replication filter")
         return self._report(proposal)
 
     def _propose(self) -> Proposal:

@@ -77,6 +77,11 @@ def add_cluster(config: ConfigFile, found: FoundCluster, alias: str, options: Op
     }
     if names.isdisjoint(seeds):
         config.add_items("DiscoverySeeds", (str(server.key) for server in found.servers))
+    # The node would otherwise log in there.
+    declined = (key for one in found.servers for key in one.replicas if key.hostname in options.not_a_server)
+    config.add_items(
+        "DiscoveryIgnoreReplicaHostnameFilters", {f"^{re.escape(str(key))}$" for key in declined}
+    )
     if found.alias != alias:
         add_names(config, found.servers, alias)
     if not cluster_matches(settings.RecoverMasterClusterFilters, name, alias):

@@ -5,20 +5,23 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from api.cli.setup.account import NodeAccount, ReplicationAccount
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
 from api.cli.setup.options import Options
+from api.cli.setup.replica_checks import refuse_harm
 from api.cli.setup.terminal import SetupError, ask, ask_secret, confirm, has_terminal, say
 from services.config import settings_for
 from services.config.files import read_text
 from services.inspection.setup_survey import SetupPlan, read_setup_plan
 from services.model.plurals import name_list
+from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.setup import costs
-from services.planning.setup.model import Need, SetupStep
-from services.planning.setup.unattended import count_runnable, split_by_server
+from services.planning.setup.model import Action, Need, SetupStep
+from services.planning.setup.unattended import count_runnable, reversals, split_by_server
 
 __all__ = ["Proposal", "propose"]
 
@@ -63,11 +66,7 @@ def propose(
         ):
             config.add_for_cluster(alias, {"OnLastReplicaLost": options.on_last_replica_lost})
             plan = _read_plan(found, alias, account, config, options)
-    steps = [
-        step
-        for step in split_by_server([*account.steps(), *plan.steps])
-        if not (step.need is Need.REPLICATION_PASSWORD and account.has_replication_row)
-    ]
+    steps = _own_steps(split_by_server([*account.steps(), *plan.steps]), found, admin, options)
     _refuse_gtids_for_strangers(found, steps)
     if (
         may_ask
@@ -76,11 +75,35 @@ def propose(
     ):
         options.gtid_workload_tested = _ask_for_workload(plan)
     count = count_runnable(steps, has_tested_workload=options.gtid_workload_tested, is_node_running=has_node)
+    refuse_harm(found, steps[:count], admin, config.loaded().settings)
     proposal = Proposal(found, alias, account, plan, steps, count, unanswered=unanswered)
     unanswered += _ask_for_replicas(steps[:count], options, may_ask=may_ask)
     if any(step.need is Need.REPLICATION_PASSWORD for step in steps[:count]):
         unanswered += _ask_for_password(proposal, admin, options, may_ask=may_ask)
     return proposal
+
+
+def _own_steps(
+    steps: list[SetupStep], found: FoundCluster, admin: Administrator, options: Options
+) -> list[SetupStep]:
+    """Leave out the precautions that would pause commits, and store a password only if it is new."""
+    acknowledging = [server.key for server in found.servers if server.is_replica and is_acknowledging(server)]
+    if found.master.semi_sync_master_enabled and len(acknowledging) <= found.master.required_ack_count:
+        steps = [
+            step
+            for step in steps
+            if not (step.is_optional and step.servers[0] in acknowledging and reversals(step.lines))
+        ]
+    if (stored := ReplicationAccount(found, admin).password_in_table()) is None:
+        return steps
+    steps = [step for step in steps if step.need is not Need.REPLICATION_PASSWORD]
+    if options.replication_password_file is None or _password_in(options.replication_password_file) == stored:
+        return steps
+    return [SetupStep(Action.MANUAL, "", (found.master.key,), need=Need.REPLICATION_PASSWORD), *steps]
+
+
+def _password_in(file: Path) -> str:
+    return read_text(file).rstrip("\r\n")
 
 
 def _read_plan(
@@ -120,9 +143,9 @@ def _refuse_uncovered(found: FoundCluster) -> None:
 
 
 def _refuse_gtids_for_strangers(found: FoundCluster, steps: Sequence[SetupStep]) -> None:
-    if found.unseen_server_ids and any(step.need is Need.ALL_REPLICAS for step in steps):
+    if found.unseen and any(step.need is Need.ALL_REPLICAS for step in steps):
         raise SetupError(
-            f"the switch to GTIDs could stop the reader with the server_id {found.unseen_server_ids[0]}, "
+            f"the switch to GTIDs could stop the reader with the server_id {found.unseen[0].server_id}, "
             f"which setup cannot change: {_BY_HAND}"
         )
 
@@ -163,7 +186,7 @@ def _ask_for_password(
 ) -> Iterator[str]:
     account = ReplicationAccount(proposal.found, admin)
     if options.replication_password_file is not None:
-        password = read_text(options.replication_password_file).rstrip("\r\n")
+        password = _password_in(options.replication_password_file)
     elif not (password := account.stored_password()):
         if not may_ask:
             yield f"--replication-password-file FILE, with the password of {account.user}"

@@ -153,12 +153,15 @@ class Remainder:
                 appending = f"# append {name} to the last option file that {key} reads, such as /etc/my.cnf"
                 lines.append(f"scp {name} {target}" if place_of(server) else appending)
         text = "install the option files, without a restart"
+        if not self._proposal.plan.servers[0].is_mysql_since(8):  # later versions have persisted gtid_mode
+            text += ". Until then, a restart undoes the new settings"
+            text += "" if self._proposal.found.master.is_mariadb else ", and can break replication"
         if again:
             text += (
                 f". That of {name_list(again)} has new lines, so install it even if you have done so before"
             )
         elif not folder.changed:
-            text += ", unless you have done so"
+            text += ". Skip this if you have done it"
         return [SetupStep(Action.MANUAL, text, lines=tuple(lines))] if lines else []
 
     def _again(self, text: str, *flags: str) -> SetupStep:

@@ -13,16 +13,18 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.dialect import dialect_for, modern_columns
 
-__all__ = ["Waits"]
-
-_LIMIT_SECONDS = 600.0
+LIMIT_SECONDS = 600.0
 _QUIET_SECONDS = 5.0
 _PAUSE_SECONDS = 0.2
 
 
+class WaitExpiredError(SetupError):
+    """The server may only be slow."""
+
+
 class Waits:
     def __init__(
-        self, admin: Administrator, servers: Sequence[Instance], seconds: float = _LIMIT_SECONDS
+        self, admin: Administrator, servers: Sequence[Instance], seconds: float = LIMIT_SECONDS
     ) -> None:
         self._admin, self._seconds = admin, seconds
         self._servers = {server.key: server for server in servers}
@@ -43,21 +45,24 @@ class Waits:
 
         def is_reached() -> bool:
             status = self._status(key)
-            if "No" in (status["Replica_IO_Running"], status["Replica_SQL_Running"]):
-                why = (
-                    f"error {errno}" if (errno := status["Last_SQL_Errno"] or status["Last_IO_Errno"]) else ""
-                )
-                raise SetupError(f"replication on {key} has stopped{why and f' with {why}'}: repair it")
+            _raise_if_failed(key, status)
             applied = BinlogCoordinates(status["Relay_Source_Log_File"], int(status["Exec_Source_Log_Pos"]))
             return status["Replica_IO_Running"] == "Yes" and not applied.is_empty and applied >= target
 
         self._until(is_reached, f"{key} to catch up with {source.key}")
 
+    def for_receiver(self, key: InstanceKey) -> None:
+        def is_connected() -> bool:
+            _raise_if_failed(key, status := self._status(key))
+            return bool(status["Replica_IO_Running"] == "Yes")
+
+        self._until(is_connected, f"{key} to reconnect")
+
     def for_relay_log(self, key: InstanceKey) -> None:
         def is_applied() -> bool:
             status = self._status(key)
-            received, applied = (set(status[name].split(",")) for name in ("Gtid_IO_Pos", "Gtid_Replica_Pos"))
-            return received - {""} <= applied
+            (row,) = self._admin.read(key, "SELECT @@gtid_slave_pos AS applied")  # the column has local GTIDs
+            return set(status["Gtid_IO_Pos"].split(",")) - {""} <= set(row["applied"].split(","))
 
         self._until(is_applied, f"{key} to apply its relay log")
 
@@ -72,8 +77,20 @@ class Waits:
         while not condition():
             waited = time.monotonic() - began
             if waited > self._seconds:
-                raise SetupError(f"waited {self._seconds:g} s for {what}")
+                raise WaitExpiredError(f"waited {self._seconds:g} s for {what}")
             if waited > _QUIET_SECONDS and not is_announced:
                 say(f"  waiting for {what}")
                 is_announced = True
             time.sleep(_PAUSE_SECONDS if waited < _QUIET_SECONDS else 1)
+
+
+def _raise_if_failed(key: InstanceKey, status: dict[str, Any]) -> None:
+    """The SQL thread's message is left out, because it quotes the statement."""
+    if status["Replica_IO_Running"] != "Yes" and status["Last_IO_Errno"]:
+        raise SetupError(
+            f"{key} cannot receive from its source ({status['Last_IO_Error']}): repair that now, as commits "
+            "may be waiting for it"
+        )
+    if "No" in (status["Replica_IO_Running"], status["Replica_SQL_Running"]):
+        why = f" with error {status['Last_SQL_Errno']}" if status["Last_SQL_Errno"] else ""
+        raise SetupError(f"replication on {key} has stopped{why}: repair it")

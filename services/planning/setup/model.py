@@ -14,6 +14,8 @@ from services.model.versions import Version
 
 __all__ = ["Action", "Need", "ServerSetup", "SetupGoal", "SetupStep", "merge_steps"]
 
+_GTID_VARIABLES = ("gtid_mode", "enforce_gtid_consistency")
+"""A server that restarted with their old values, before its option file had changed, could not replicate."""
 _RESET = "remove persisted values, which override the option file"
 
 
@@ -149,7 +151,8 @@ class ServerSetup:
     def set_sql(self, name: str, value: str) -> str:
         """Return a SET statement. A persisted value would override the option file, so it is replaced."""
         literal = value if value.isdigit() or value in ("ON", "OFF") else f"'{value}'"
-        return f"SET {'PERSIST' if name in self.persisted else 'GLOBAL'} {name} = {literal}"
+        is_lasting = name in self.persisted or (name in _GTID_VARIABLES and self.is_mysql_since(8))
+        return f"SET {'PERSIST' if is_lasting else 'GLOBAL'} {name} = {literal}"
 
     def reset_persisted(self, options: Mapping[str, str]) -> list[str]:
         """Return statements that remove the persisted values which would override these option-file lines."""

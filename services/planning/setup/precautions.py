@@ -84,12 +84,12 @@ def _retry_steps(replica: ServerSetup) -> Iterator[SetupStep]:
     yield replica.await_replication()
     if replica.instance.is_mariadb:  # the change needs both threads stopped, and discards the relay log
         yield from replica.sql("stop receiving, so that the relay log can be applied", [stop])
-        wait = "check that Gtid_Slave_Pos has reached Gtid_IO_Pos, or repeat this"
+        wait = "check that @@gtid_slave_pos has reached Gtid_IO_Pos, or repeat this"
         yield SetupStep(
             Action.MANUAL,
             wait,
             (replica.instance.key,),
-            ("SHOW ALL SLAVES STATUS",),
+            ("SHOW SLAVE STATUS;", "SELECT @@gtid_slave_pos;"),
             need=Need.APPLIED_RELAY_LOG,
         )
         cost = costs.MARIADB_RETRIES if count is None else costs.RETRIES

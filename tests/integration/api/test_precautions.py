@@ -38,8 +38,12 @@ def follow(cluster, steps):
         elif step["Action"] == "await-replication":
             cluster.until(lambda server=server: cluster.source_of(server))
         elif step["Action"] == "manual":
-            status = lambda server=server, step=step: server.query(step["Lines"][0])[0]  # noqa: E731
-            cluster.until(lambda status=status: status()["Gtid_Slave_Pos"] == status()["Gtid_IO_Pos"])
+
+            def is_applied(server=server, step=step):
+                (status,), (own,) = map(server.query, step["Lines"])
+                return own["@@gtid_slave_pos"] == status["Gtid_IO_Pos"]
+
+            cluster.until(is_applied)
         else:
             server.execute(*step["Lines"])
         cluster.wait_for_write(2)

@@ -137,3 +137,9 @@ def run_unlogged(server, *statements):
     )
     unlock, lock = (["SET GLOBAL super_read_only = " + value] * is_locked for value in ("OFF", "ON"))
     server.execute("SET SESSION sql_log_bin = 0", *unlock, *statements, *lock)
+
+
+def assert_refused(person, *flags, saying):
+    before, done = person.state(), person.run(*flags)
+    assert done.returncode == 1 and re.search(saying, done.stderr, re.DOTALL), done.stdout + done.stderr
+    assert done.stderr.endswith("Nothing was changed.\n") and person.state() == before

@@ -3,7 +3,6 @@
 import json
 import os
 import pty
-import re
 import select
 import signal
 import socket
@@ -16,7 +15,7 @@ import pytest
 
 from services.host.ports import free_port
 from tests.integration.api.bare_clusters import await_replication, bare_cluster, ordinary_cluster
-from tests.integration.setup.person import ADMIN_PASSWORD, Person, run_unlogged
+from tests.integration.setup.person import ADMIN_PASSWORD, Person, assert_refused, run_unlogged
 from tests.support.changes.dba_actions import execute, is_writable
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import ORCHESTRAY, orchestray
@@ -29,12 +28,6 @@ long = pytest.mark.long
 def person_with(binary, folder, replicas=1, **spec):
     with ordinary_cluster(binary, replicas, **spec) as cluster:
         yield Person(cluster.topology, folder)
-
-
-def assert_refused(person, *flags, saying):
-    before, done = person.state(), person.run(*flags)
-    assert done.returncode == 1 and re.search(saying, done.stderr, re.DOTALL), done.stdout + done.stderr
-    assert done.stderr.endswith("Nothing was changed.\n") and person.state() == before
 
 
 def at_terminal(words, answers):
@@ -144,6 +137,7 @@ def test_an_existing_account_keeps_its_password(server_binary, tmp_path):
         master, replica = person.topology.servers
         run_unlogged(master, "CREATE USER node IDENTIFIED BY 'only on the \"master\"'")
         assert_refused(person, *person.answers, saying="never changes a password.*ORCHESTRAY_PASSWORD")
+        person.config.parent.mkdir()
         person.config.with_name("secrets.env").write_text("ORCHESTRAY_PASSWORD='only on the \"master\"'\n")
         query = "SELECT authentication_string FROM mysql.user WHERE User = 'node'"
         before = master.query(query)
@@ -288,3 +282,16 @@ def test_a_replica_that_cannot_be_reached_is_not_left_out_silently(mariadbd, tmp
         hidden.restart()
         wait_until(lambda: port in str(master.query("SHOW SLAVE HOSTS")), 20)
         assert_refused(person, *person.answers, saying="cannot be read.*setup needs all servers")
+
+
+@long
+def test_a_declined_reader_gets_no_login_at_all(mariadbd, tmp_path):
+    with person_with(mariadbd, tmp_path, 2) as person, socket.create_server(("127.0.0.9", 0)) as reported:
+        reader, (host, port) = person.topology.replicas[0], reported.getsockname()
+        reader.options |= {"report-host": host, "report-port": str(port)}
+        reader.restart()
+        wait_until(lambda: host in str(person.topology.master.query("SHOW SLAVE HOSTS")), 20)
+        assert person.run(*person.answers, "--not-a-server", host).returncode == 0, person.printed[-1]
+        assert person.run().returncode == 0, person.printed[-1]
+        person.check()
+        assert not select.select([reported], [], [], 0)[0], "that host was contacted"
