@@ -34,9 +34,9 @@ from services.model.poll_reports import ChangeLevel, QuietPoll
 from services.model.request_errors import NodeError
 from services.monitoring.transport.report_exchange import REPORTS_MAX, ReportSender, encode_reports
 from services.mysql.connection import Login
-from services.mysql.last_addresses import LastAddress
-from services.mysql.pacer import Pacer
-from services.mysql.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
+from services.mysql.protocol.last_addresses import LastAddress
+from services.mysql.watching.pacer import Pacer
+from services.mysql.watching.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
 
 __all__ = ["Assignment", "Place", "Probe", "Sender"]
 

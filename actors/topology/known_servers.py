@@ -37,7 +37,7 @@ from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_changes import Changes, confirming_polls
 from services.monitoring.store_sync import StoreSync
-from services.mysql.active_clients import count_active_clients, list_connections
+from services.mysql.clients.active_clients import count_active_clients, list_connections
 from services.mysql.errors import MySQLError
 from services.planning.setup.model import ServerSetup
 from services.policies.polling import login

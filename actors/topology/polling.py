@@ -23,8 +23,8 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.poll_pace import NOTICEABLE_SLOWDOWN
 from services.monitoring.poll_priorities import poll_priorities
 from services.monitoring.store_sync import StoreSync
-from services.mysql.last_addresses import LastAddress
-from services.mysql.watcher import WatchPolicy
+from services.mysql.protocol.last_addresses import LastAddress
+from services.mysql.watching.watcher import WatchPolicy
 from services.node.health_warnings import unpolled_keys, unpolled_servers
 from services.policies.polling import login, watch_policy
 

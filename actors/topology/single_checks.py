@@ -10,11 +10,11 @@ from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import InstanceKey
 from services.model.request_errors import RefusedError
-from services.mysql.binlog_gtids import LocateError, locate_in_binary_logs
-from services.mysql.classification import Classifier
+from services.mysql.binlogs.binlog_gtids import LocateError, locate_in_binary_logs
 from services.mysql.errors import MySQLError
-from services.mysql.poll import PartialPollError, PolledServer
-from services.mysql.server_identity import ReportedNameVerifier
+from services.mysql.polling.classification import Classifier
+from services.mysql.polling.poll import PartialPollError, PolledServer
+from services.mysql.protocol.server_identity import ReportedNameVerifier
 from services.policies.polling import login, watch_policy
 
 __all__ = ["check_once", "locate_errant"]

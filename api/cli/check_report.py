@@ -25,10 +25,10 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.mysql.catalog import read_catalog
+from services.mysql.clients.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
-from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
 from services.node.security_review import Weakness, review_security
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 from services.node.verdicts import survey_verdict

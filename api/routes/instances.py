@@ -28,7 +28,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.request_errors import UnknownInstanceError
 from services.mysql.errors import ConnectError
-from services.mysql.server_socket import allowed_addresses
+from services.mysql.protocol.server_socket import allowed_addresses
 from services.store.errors import StoreError
 
 __all__ = ["changes", "here", "reads"]

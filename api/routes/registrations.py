@@ -20,7 +20,7 @@ from api.wire.registrations import attribute_to_wire, candidate_to_wire, mainten
 from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.monitoring.current_registrations import detected_rules
-from services.mysql.server_identity import why_not_same_server
+from services.mysql.protocol.server_identity import why_not_same_server
 from services.policies.polling import login
 from services.registrations.durations import parse_duration_seconds
 from services.registrations.servers import (

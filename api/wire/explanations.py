@@ -16,8 +16,8 @@ from services.changes.journal.explanation import RecordedDecision, StoredExplana
 from services.changes.journal.recovery_record import StepRun
 from services.model.instance import Instance
 from services.model.records.recoveries import Recovery, RecoveryStep
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.loss import estimate_loss
+from services.planning.frozen_cluster import FrozenCluster
 from services.views.timeline import Timeline
 
 __all__ = ["RecoveryExplanation", "explanation_to_wire"]

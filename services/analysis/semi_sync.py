@@ -21,7 +21,7 @@ from services.model.plurals import pluralize
 from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
-from services.planning.failover.frozen_cluster import is_receiving
+from services.planning.frozen_cluster import is_receiving
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import count_possible_acknowledgers, is_cut_off

@@ -24,11 +24,11 @@ from services.changes.steps.client_sessions import Client, kill_sessions, list_c
 from services.model.gtid_text import format_gtids
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
+from services.mysql.clients.exempt_accounts import ExemptAccounts
+from services.mysql.clients.statement_kinds import READ_LOCK_STATES, changes_replication
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.exempt_accounts import ExemptAccounts
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
-from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication
 
 __all__ = ["STATE_QUERY", "CommitLock", "CommitLocks"]
 

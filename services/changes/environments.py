@@ -36,7 +36,7 @@ from services.model.records.registrations import InstanceTag
 from services.model.request_errors import NodeError
 from services.model.tags import MISSING_CHANNEL, RAISED_LIMITS, TagTerm
 from services.mysql.session import FencedSession, LeaderLease
-from services.mysql.standby import StandbyConnections
+from services.mysql.watching.standby import StandbyConnections
 from services.planning.operations.kinds import kind_of
 from services.policies.analysis import durability_policy
 from services.policies.polling import login

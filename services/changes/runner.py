@@ -49,7 +49,7 @@ from services.integrations.publish.hook_context import HookContext
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase, Recovery
 from services.mysql.session import LeaderLease, LeaseEndedError
-from services.mysql.standby import StandbyConnections
+from services.mysql.watching.standby import StandbyConnections
 from services.policies.recovery import hook_policy
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
 from services.store.store import Store

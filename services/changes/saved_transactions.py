@@ -19,7 +19,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.transactions import TransactionSet
-from services.mysql.binlog_dump import DumpError, DumpResult, dump_transactions, prepare_dump
+from services.mysql.binlogs.binlog_dump import DumpError, DumpResult, dump_transactions, prepare_dump
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.privileges import SHOW_GRANTS, is_granted

@@ -10,11 +10,11 @@ from dataclasses import replace
 from services.model.channel import HOST_BLOCKED, TOO_MANY_CONNECTIONS
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.mysql.admin_port import AdminPort
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, LostError
+from services.mysql.protocol.admin_port import AdminPort
 from services.mysql.session import FencedSession, LeaderLease
-from services.mysql.standby import StandbyConnections
+from services.mysql.watching.standby import StandbyConnections
 from services.planning.timing import Timing
 
 __all__ = ["Sessions"]

@@ -18,7 +18,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import MySQLError
-from services.mysql.server_identity import resolved_name
+from services.mysql.protocol.server_identity import resolved_name
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.policies.polling import login

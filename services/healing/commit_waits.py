@@ -31,9 +31,9 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.model.records.recoveries import AuditEntry
-from services.mysql.reserved_connection import CONNECTION_USE, count_free_connections
+from services.mysql.protocol.reserved_connection import CONNECTION_USE, count_free_connections
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
-from services.planning.operations.control_subject import step
+from services.planning.control_subject import step
 from services.planning.operations.kinds import Driver, kind_of
 from services.planning.plan import Step, in_sequence
 from services.planning.semi_sync.waiting_commits import (

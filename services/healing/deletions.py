@@ -23,7 +23,7 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.outside_readers import unpolled_replicas
 from services.model.transactions import TransactionSet
-from services.mysql.binlog_gtids import read_binlog_start_gtids
+from services.mysql.binlogs.binlog_gtids import read_binlog_start_gtids
 from services.mysql.catalog import read_catalog
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError

@@ -15,7 +15,7 @@ from services.model.advice import Advice
 from services.model.durability_policy import is_excluded_from_automation, is_pending_writable, is_unprotected
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.active_clients import has_waiting_client
+from services.mysql.clients.active_clients import has_waiting_client
 from services.mysql.errors import MySQLError
 from services.mysql.session import LeaderLease
 from services.operations.service import OperationService

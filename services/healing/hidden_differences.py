@@ -26,12 +26,12 @@ from services.model.server_runs import is_same_run
 from services.model.tags import UNVERIFIED_TABLES
 from services.model.topology.outside_readers import outside_readers
 from services.model.transactions import TransactionSet
+from services.mysql.binlogs.shutdowns import was_shut_down_cleanly
 from services.mysql.catalog import read_nontransactional_tables
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
-from services.mysql.poll import PolledServer
-from services.mysql.shutdowns import was_shut_down_cleanly
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.mysql.polling.poll import PolledServer
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.planning.rejoin.delete_evidence import has_restarted_since
 from services.planning.rejoin.rejoin import extra_transactions

@@ -22,7 +22,7 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.rejoin.delete_evidence import has_restarted_since, why_commits_not_blocked
 from services.planning.rejoin.rejoin import REJOIN
 from services.store.recoveries import RecoveryFilter

@@ -13,10 +13,10 @@ from services.changes.runner import ChangeRunner
 from services.changes.steps.replication_account import ReplicationAccount
 from services.healing.deletions import Deletion
 from services.model.keys import InstanceKey
-from services.planning.operations.move_checks import MoveRefusedError
 from services.planning.plan import Plan, Refusal, Step
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild, steps_after_copy
 from services.planning.rejoin.rejoin import RejoinRules
+from services.planning.relocation.move_checks import MoveRefusedError
 from services.policies.operations import operation_policy
 
 __all__ = ["RebuildPlanner", "cluster_id_of_lock_key", "rebuild_lock_key"]

@@ -29,7 +29,7 @@ from services.model.rejoin_state import rebuild_command
 from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import LeaseEndedError
-from services.planning.operations.control_replication import disable_source_step
+from services.planning.control_replication import disable_source_step
 from services.planning.plan import Step
 from services.planning.rejoin.delete_gate import approval
 from services.planning.rejoin.rewind import REWIND, REWINDING

@@ -11,7 +11,7 @@ from services.model.keys import InstanceKey
 from services.model.topology.name_table import self_reported_key
 from services.monitoring.inventory import Inventory
 from services.mysql.connection import Login
-from services.mysql.server_identity import is_other_server, is_same_server, resolved_name
+from services.mysql.protocol.server_identity import is_other_server, is_same_server, resolved_name
 
 __all__ = ["look_up", "refresh_hostnames"]
 

@@ -16,10 +16,10 @@ from services.model.rejoin_state import errant_or_extra_gtids
 from services.model.server_runs import is_same_run
 from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
-from services.mysql.binlog_dump import DumpError
+from services.mysql.binlogs.binlog_dump import DumpError
+from services.mysql.binlogs.memory_tables import prove_emptying, read_memory_tables
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
-from services.mysql.memory_tables import prove_emptying, read_memory_tables
 
 __all__ = ["MemoryLosses"]
 

@@ -8,8 +8,8 @@ from services.config import Settings
 from services.inspection.setup_survey import read_setup
 from services.model.instance import Instance
 from services.model.request_errors import UnavailableError
+from services.mysql.binlogs.memory_tables import read_memory_tables
 from services.mysql.errors import MySQLError
-from services.mysql.memory_tables import read_memory_tables
 from services.planning.operations.memory_tables import restart_effect
 from services.planning.setup.model import ServerSetup
 from services.policies.polling import login

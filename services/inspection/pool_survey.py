@@ -11,10 +11,10 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.model.versions import Version
-from services.mysql.admin_port import AdminPort
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.privileges import SHOW_GRANTS, account_of, is_granted
+from services.mysql.protocol.admin_port import AdminPort
 from services.policies.polling import login
 
 __all__ = ["pool_problems"]

@@ -8,9 +8,9 @@ from services.config import Settings
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
+from services.mysql.binlogs.rewind_facts import read_rewind_facts
 from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
-from services.mysql.rewind_facts import read_rewind_facts
 from services.planning.rejoin.rewind import polled_obstacles
 from services.planning.rejoin.rewind_checks import lasting_obstacles, refused_changes
 from services.policies.features import rewind_features

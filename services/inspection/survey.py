@@ -14,7 +14,7 @@ from services.inspection.hostnames import refresh_hostnames
 from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
-from services.mysql.watcher import Watcher
+from services.mysql.watching.watcher import Watcher
 from services.policies.polling import inventory_policy, login, watch_policy
 
 __all__ = ["survey"]

@@ -13,7 +13,7 @@ from services.model.records.departure import NO_POSITION, Departure, DepartureCa
 from services.model.topology.merging import has_lossless_settings
 from services.monitoring.known_instances import KnownInstances
 from services.monitoring.poll_changes import Changes
-from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.frozen_cluster import acknowledges
 from services.planning.semi_sync.commit_holders import (
     after_master_poll,
     after_master_timeout,

@@ -39,10 +39,10 @@ from services.mysql.errors import (
     StatementError,
     connect_outcome,
 )
-from services.mysql.exchange import Exchange, NoReplyError
-from services.mysql.last_addresses import LastAddress, last_address
 from services.mysql.login import Login, TlsFiles, tls_context
-from services.mysql.server_socket import (
+from services.mysql.protocol.exchange import Exchange, NoReplyError
+from services.mysql.protocol.last_addresses import LastAddress, last_address
+from services.mysql.protocol.server_socket import (
     SERVER_THREADS,
     ThreadPools,
     await_greeting,
@@ -50,8 +50,8 @@ from services.mysql.server_socket import (
     discard_result,
     os_error_text,
 )
-from services.mysql.session_state import OWN_STATEMENTS, SessionDriver
-from services.mysql.text_protocol import PING, QUIT, ErrorReply, MalformedError, Result, query_packet
+from services.mysql.protocol.session_state import OWN_STATEMENTS, SessionDriver
+from services.mysql.protocol.text_protocol import PING, QUIT, ErrorReply, MalformedError, Result, query_packet
 
 __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
 

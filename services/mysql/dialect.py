@@ -13,7 +13,7 @@ from functools import cache
 from typing import Any
 
 from services.model.versions import Version
-from services.mysql.channel_options import CHANNEL_OPTIONS
+from services.mysql.channels.channel_options import CHANNEL_OPTIONS
 from services.mysql.literals import is_quotable
 
 __all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_column_name", "modern_columns"]

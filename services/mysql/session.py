@@ -33,14 +33,14 @@ from services.model.addresses import endpoint_matches
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.semi_sync_names import NEW_NAMES
-from services.mysql.admin_port import AdminPort
-from services.mysql.column_values import flag
+from services.mysql.clients.statement_kinds import STATEMENT_TAG
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import MySQLError, StatementError
-from services.mysql.poll import HELLO, PolledServer
-from services.mysql.session_state import OWN_SQL_MODE
-from services.mysql.statement_kinds import STATEMENT_TAG
+from services.mysql.polling.poll import HELLO, PolledServer
+from services.mysql.protocol.admin_port import AdminPort
+from services.mysql.protocol.column_values import flag
+from services.mysql.protocol.session_state import OWN_SQL_MODE
 
 __all__ = ["FencedSession", "LeaderLease", "LeaseEndedError", "NewerTermError"]
 

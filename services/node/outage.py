@@ -12,8 +12,8 @@ from services.host.times import seconds_between
 from services.model.records.notes import NoteCode
 from services.model.records.recoveries import RecoveryStep
 from services.planning.failover.followers import planned_semi_sync
-from services.planning.failover.frozen_cluster import acknowledges
 from services.planning.failover.loss import estimate_loss
+from services.planning.frozen_cluster import acknowledges
 from services.planning.step_kinds import StepKind
 
 __all__ = ["LossEstimate", "detection_seconds", "lost_by", "outage_seconds"]

@@ -14,10 +14,10 @@ from services.integrations.publish.masters import PublishedMaster
 from services.integrations.publish.webhook_messages import ReadersChange
 from services.integrations.publish.webhooks import Webhooks
 from services.model.keys import InstanceKey
-from services.mysql.column_values import flag
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
+from services.mysql.protocol.column_values import flag
 from services.policies.integrations import key_value_stores, webhook_policy
 from services.policies.polling import login
 from services.store.errors import StoreError

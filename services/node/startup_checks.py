@@ -54,7 +54,7 @@ def refuse_unsupported(settings: Settings) -> None:
 
 def refuse_changed_driver() -> None:
     """Raise ConfigurationError if connections would fail or misbehave with the installed PyMySQL."""
-    from services.mysql.session_state import changed_driver_interfaces
+    from services.mysql.protocol.session_state import changed_driver_interfaces
 
     if changed := changed_driver_interfaces():
         problem = (

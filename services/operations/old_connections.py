@@ -13,7 +13,7 @@ from services.changes.change import ChangeRun
 from services.changes.runner import ChangeRunner
 from services.changes.steps.client_sessions import kill_sessions, list_clients
 from services.model.plurals import name_list, pluralize
-from services.mysql.active_clients import list_connections
+from services.mysql.clients.active_clients import list_connections
 from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession, LeaseEndedError
 from services.store.errors import StoreError

@@ -19,9 +19,9 @@ from services.model.plurals import pluralize
 from services.model.tags import SKIPPED_TRANSACTION
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
+from services.planning.candidates import Candidate, StallReason
 from services.planning.compatibility import GtidGap, is_older, why_cannot_follow
 from services.planning.eligibility import PromotionPolicy, promotion_rule_rank
-from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.fitness import drawbacks, is_last_resort, mismatches, why_closed, why_unrouted
 from services.planning.plan import RankingEntry
 from services.planning.unlogged_successor import why_logs_needed

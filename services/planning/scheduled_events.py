@@ -10,7 +10,7 @@ from services.model.durability_policy import DurabilityPolicy, is_pending_writab
 from services.model.instance import Instance
 from services.model.plurals import name_list
 from services.model.scheduled_event import ScheduledEvent
-from services.planning.operations.control_subject import step
+from services.planning.control_subject import step
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import EventOptions

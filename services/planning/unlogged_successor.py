@@ -12,7 +12,7 @@ from services.model.binlog_gap import updates_variable
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.rejoin_state import rebuild_advice
-from services.planning.operations.control_subject import step
+from services.planning.control_subject import step
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from services.config import EffectiveSettings
 from services.model.keys import InstanceKey
-from services.planning.operations.control_subject import ControlPolicy
+from services.planning.control_subject import ControlPolicy
 from services.planning.operations.kinds import kind_of
 from services.planning.operations.request import OperationPolicy
 from services.planning.operations.takeover import TakeoverPolicy

@@ -10,9 +10,9 @@ from services.config.settings import values_in_use
 from services.model.classification import ClassificationPolicy
 from services.model.topology.name_table import NamePolicy
 from services.monitoring.policy import InventoryPolicy
-from services.mysql.classification import ClassifyingQueries
-from services.mysql.instance_from_answers import DiscoveryPolicy
-from services.mysql.watcher import WatchPolicy
+from services.mysql.polling.classification import ClassifyingQueries
+from services.mysql.polling.instance_from_answers import DiscoveryPolicy
+from services.mysql.watching.watcher import WatchPolicy
 from services.policies.analysis import analysis_policy, tree_policy
 from services.policies.logins import login
 

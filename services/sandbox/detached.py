@@ -15,9 +15,9 @@ import pymysql
 from pymysql.cursors import DictCursor
 
 from services.model.keys import InstanceKey
-from services.mysql.column_values import flag
 from services.mysql.dialect import dialect_for, modern_columns
-from services.mysql.session_state import SessionDriver
+from services.mysql.protocol.column_values import flag
+from services.mysql.protocol.session_state import SessionDriver
 from services.sandbox.accounts import Account
 from services.sandbox.containers import kill_containers
 from services.sandbox.describe import ServerView

@@ -23,7 +23,7 @@ from pymysql.cursors import DictCursor
 
 from services.host.ports import LOOPBACK, free_port, is_free
 from services.model.keys import InstanceKey
-from services.mysql.session_state import SessionDriver
+from services.mysql.protocol.session_state import SessionDriver
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ServerFailedError
 from services.sandbox.flavours import Flavour

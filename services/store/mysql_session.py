@@ -20,7 +20,7 @@ import pymysql
 from pymysql.constants import CLIENT, SERVER_STATUS
 
 from services.mysql.connection import tls_context
-from services.mysql.session_state import SessionDriver
+from services.mysql.protocol.session_state import SessionDriver
 from services.store.backend import MySQLBackend
 from services.store.backend_server import BackendServer, identify_server
 from services.store.errors import StoreError

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from services.config import Settings, settings_for
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.operations.takeover import plan_takeover
 from services.planning.plan import Refusal
+from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.policies.operations import operation_policy
 from services.views.headline import Health
 from services.views.overview import ClusterLine

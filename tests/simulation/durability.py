@@ -19,7 +19,7 @@ from services.model.records.cluster_record import ClusterRecord, Member, Role, W
 from services.model.records.durability_record import NO_RECORD
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.step_kinds import StepKind

@@ -21,7 +21,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.transport.report_exchange import ReportSender, decode_reports, encode_reports
 from services.monitoring.transport.topology_difference import difference
 from services.mysql.connection import Login
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from services.policies.polling import inventory_policy
 
 __all__ = ["count_work"]

@@ -56,7 +56,6 @@ from services.planning.failover.failover_plan import (
     prepend_read_only_step,
 )
 from services.planning.failover.followers import add_downstream_replicas
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.late_followers import Promotion
 from services.planning.failover.replanning import (
     can_skip_slow_replica,
@@ -64,6 +63,7 @@ from services.planning.failover.replanning import (
     plan_substitutes,
     policy_after_failure,
 )
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Refusal, Step, point_of_no_return
 from services.planning.step_kinds import StepKind
 

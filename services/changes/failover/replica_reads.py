@@ -15,7 +15,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
 from services.planning.failover.followers import blocked_commits_warning, planned_semi_sync
-from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred
+from services.planning.frozen_cluster import FrozenCluster, is_stop_deferred
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 

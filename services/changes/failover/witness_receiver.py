@@ -13,9 +13,9 @@ from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.channels_from_rows import apply_replica_status
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
+from services.mysql.polling.channels_from_rows import apply_replica_status
 from services.mysql.session import FencedSession
 
 __all__ = [

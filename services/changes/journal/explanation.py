@@ -22,7 +22,7 @@ from services.model.records.recoveries import JournalEntry
 from services.monitoring.instance_json import instance_from_json, instance_to_json
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import Cause, FailoverPlan, RankingEntry, Refusal, RefusalCode, Step
 from services.version import VERSION
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 import time
 
 from services.changes.steps.blocked_replicas import LOCK_WAIT, is_working
+from services.mysql.clients.open_transactions import read_open_transactions
 from services.mysql.connection import Row
-from services.mysql.open_transactions import read_open_transactions
 from services.mysql.session import FencedSession
 
 __all__ = ["Progress"]

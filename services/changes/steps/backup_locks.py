@@ -8,8 +8,8 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.channel_settings import ChannelState, change_source
 from services.changes.steps.lock_proofs import IS_INSTRUMENTED
 from services.model.keys import InstanceKey
+from services.mysql.clients.lock_holders import name_sessions
 from services.mysql.errors import StatementError
-from services.mysql.lock_holders import name_sessions
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 

@@ -20,10 +20,10 @@ from services.changes.steps.lock_proofs import (
     listed_holders,
     may_run_backup,
 )
+from services.mysql.clients.open_transactions import OpenTransaction, read_open_transactions
+from services.mysql.clients.statement_kinds import READ_LOCK_STATES
 from services.mysql.connection import Row
-from services.mysql.open_transactions import OpenTransaction, read_open_transactions
 from services.mysql.session import FencedSession
-from services.mysql.statement_kinds import READ_LOCK_STATES
 from services.planning.plan import Step
 
 __all__ = [

@@ -10,12 +10,12 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
 from services.model.commit_wait import WAITING_STATES
-from services.mysql.active_clients import is_idle
+from services.mysql.clients.active_clients import is_idle
+from services.mysql.clients.open_transactions import read_open_transactions
+from services.mysql.clients.statement_kinds import READ_LOCK_STATES, is_read
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
-from services.mysql.open_transactions import read_open_transactions
 from services.mysql.session import FencedSession
-from services.mysql.statement_kinds import READ_LOCK_STATES, is_read
 from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.plan import Step
 from services.planning.step_options import TakeoverOptions

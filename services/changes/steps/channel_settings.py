@@ -16,13 +16,13 @@ from services.changes.steps.relay_logs import parse_set
 from services.model.keys import InstanceKey
 from services.model.semi_sync_names import SemiSyncNames
 from services.model.transactions import TransactionSet
-from services.mysql.channel_options import CHANNEL_OPTIONS, parse_channel_options
-from services.mysql.channels_from_rows import default_channel
-from services.mysql.column_values import flag
+from services.mysql.channels.channel_options import CHANNEL_OPTIONS, parse_channel_options
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 from services.mysql.errors import StatementError, secret_statement
 from services.mysql.literals import quoted_file, quoted_text
+from services.mysql.polling.channels_from_rows import default_channel
+from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 

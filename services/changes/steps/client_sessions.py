@@ -6,10 +6,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from services.model.commit_wait import WAITING_STATES, WaitCause
-from services.mysql.active_clients import is_idle
+from services.mysql.clients.active_clients import is_idle
+from services.mysql.clients.statement_kinds import (
+    READ_LOCK_STATES,
+    changes_replication,
+    is_foreign_write,
+    is_read,
+)
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
-from services.mysql.statement_kinds import READ_LOCK_STATES, changes_replication, is_foreign_write, is_read
 
 __all__ = [
     "KILL_DENIED",

@@ -15,8 +15,8 @@ from services.changes.journal.recovery_record import remark
 from services.changes.steps.actions import implements
 from services.changes.steps.client_sessions import WAITING_COMMITS
 from services.model.raised_limits import MAX_INCREASE, next_max_connections, with_value
-from services.mysql.column_values import named_values
-from services.mysql.reserved_connection import CONNECTION_USE, count_free_connections
+from services.mysql.protocol.column_values import named_values
+from services.mysql.protocol.reserved_connection import CONNECTION_USE, count_free_connections
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind

@@ -39,11 +39,11 @@ from services.changes.steps.replication_account import ReplicationAccount
 from services.changes.steps.source_names import configured_source
 from services.model.external_channel import ExternalChannel
 from services.model.transactions import TransactionSet
-from services.mysql.channel_options import CHANNEL_OPTIONS, parse_channel_options
+from services.mysql.channels.channel_options import CHANNEL_OPTIONS, parse_channel_options
+from services.mysql.channels.replication_filters import clear_server_filters, filter_statements, filters_of
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_text
-from services.mysql.replication_filters import clear_server_filters, filter_statements, filters_of
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.following import set_replica_position
 from services.mysql.errors import StatementError
-from services.mysql.external_channels import in_other_domains, skipped_positions, with_skipped
 from services.mysql.literals import quoted_text
+from services.mysql.polling.external_channels import in_other_domains, skipped_positions, with_skipped
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 

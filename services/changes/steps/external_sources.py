@@ -9,7 +9,7 @@ from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.replication_account import ReplicationAccount, read_account
 from services.changes.steps.source_names import configured_source
 from services.model.external_channel import ExternalChannel
-from services.mysql.binlog_dump import why_cannot_serve
+from services.mysql.binlogs.binlog_dump import why_cannot_serve
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession

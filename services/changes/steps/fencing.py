@@ -37,11 +37,11 @@ from services.changes.steps.client_sessions import (
 )
 from services.model.instance import Instance
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
+from services.mysql.clients.exempt_accounts import ExemptAccounts, read_exempt_accounts
+from services.mysql.clients.open_transactions import read_open_transactions
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, StatementError, advice_for
-from services.mysql.exempt_accounts import ExemptAccounts, read_exempt_accounts
-from services.mysql.open_transactions import read_open_transactions
-from services.mysql.poll_queries import SEMI_SYNC_VARIABLES
+from services.mysql.polling.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import FencedSession
 
 __all__ = ["exempt_accounts_on", "fence", "is_fenced", "read_only_warnings"]

@@ -29,10 +29,10 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.plurals import pluralize
 from services.model.rejoin_state import missing_on_successor, why_gtid_state_incomplete
 from services.model.transactions import TransactionSet
-from services.mysql.channel_options import parse_channel_options
-from services.mysql.column_values import flag
+from services.mysql.channels.channel_options import parse_channel_options
 from services.mysql.errors import ConnectError, StatementError
-from services.mysql.external_channels import is_later_position, is_rewound
+from services.mysql.polling.external_channels import is_later_position, is_rewound
+from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind

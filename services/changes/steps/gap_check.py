@@ -15,8 +15,8 @@ from services.model.instance import Instance
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.rejoin_state import rebuild_advice
 from services.model.transactions import TransactionSet
-from services.mysql.column_values import flag
 from services.mysql.errors import ConnectError
+from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from services.changes.environment import Environment
 from services.changes.steps.actions import implements
-from services.mysql.column_values import flag
+from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind

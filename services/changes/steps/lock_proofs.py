@@ -7,10 +7,10 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-from services.mysql.active_clients import is_idle
+from services.mysql.clients.active_clients import is_idle
+from services.mysql.clients.open_transactions import OpenTransaction
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
-from services.mysql.open_transactions import OpenTransaction
 from services.mysql.session import FencedSession
 from services.planning.failover.applier_locks import (
     Client,

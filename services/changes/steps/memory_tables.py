@@ -15,9 +15,9 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.memory_tables import MemoryTables
 from services.model.plurals import name_list
 from services.model.transactions import TransactionSet
-from services.mysql.binlog_dump import DumpError
+from services.mysql.binlogs.binlog_dump import DumpError
+from services.mysql.binlogs.memory_tables import open_memory_tables, prove_emptying, read_memory_tables
 from services.mysql.literals import quoted_text
-from services.mysql.memory_tables import open_memory_tables, prove_emptying, read_memory_tables
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.rejoin.rewind_checks import ordered_gtids

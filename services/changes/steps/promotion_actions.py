@@ -37,11 +37,11 @@ from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.model.transactions import TransactionSet
-from services.mysql.channel_options import parse_channel_options
-from services.mysql.column_values import flag
+from services.mysql.channels.channel_options import parse_channel_options
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
-from services.mysql.instance_from_rows import apply_master_settings, apply_semi_sync
-from services.mysql.poll_queries import CLOSING_SETTINGS_QUERY, SEMI_SYNC_VARIABLES
+from services.mysql.polling.instance_from_rows import apply_master_settings, apply_semi_sync
+from services.mysql.polling.poll_queries import CLOSING_SETTINGS_QUERY, SEMI_SYNC_VARIABLES
+from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession, LeaseEndedError
 from services.planning.fitness import closed_warning
 from services.planning.plan import SemiSync, Step

@@ -21,11 +21,11 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
 from services.mysql.catalog import SCHEMA_QUERIES, user_schemas
-from services.mysql.column_values import flag
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import LostError, MySQLError, StatementError, secret_statement
 from services.mysql.literals import quoted_host, quoted_text
 from services.mysql.privileges import SHOW_GRANTS, account_of, missing_feature_privileges, missing_privileges
+from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.rejoin.prerequisites import missing_on_servers

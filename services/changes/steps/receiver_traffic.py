@@ -11,9 +11,9 @@ import re
 from contextlib import suppress
 
 from services.changes.steps.relay_logs import channel_of, is_applier_behind, read_position
-from services.mysql.column_values import named_values
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
+from services.mysql.protocol.column_values import named_values
 from services.mysql.session import FencedSession
 
 __all__ = ["OBSERVE_SECONDS", "is_silent"]

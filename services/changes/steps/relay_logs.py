@@ -15,11 +15,11 @@ from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
 from services.model.gtid_text import parse_gtids
 from services.model.transactions import TransactionSet
-from services.mysql.channels_from_rows import default_channel
 from services.mysql.connection import Row
 from services.mysql.errors import ConnectError
-from services.mysql.instance_from_answers import parse_binlog_start
 from services.mysql.literals import quoted_file
+from services.mysql.polling.channels_from_rows import default_channel
+from services.mysql.polling.instance_from_answers import parse_binlog_start
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind

@@ -7,8 +7,8 @@ from contextlib import suppress
 from services.changes.step_errors import StepFailedError
 from services.model.gtid_text import format_gtids
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.mysql.column_values import flag
 from services.mysql.errors import MySQLError, StatementError
+from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from services.mysql.column_values import decoded_values
 from services.mysql.errors import StatementError, secret_statement
 from services.mysql.literals import quoted_text
+from services.mysql.protocol.column_values import decoded_values
 from services.mysql.session import FencedSession
 
 __all__ = ["NO_ACCOUNT", "ChannelTemplate", "ReplicationAccount", "read_account"]

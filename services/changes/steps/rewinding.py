@@ -20,13 +20,13 @@ from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.model.gtid_text import parse_gtids
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
-from services.mysql.binlog_dump import DumpError, dump_tail
+from services.mysql.binlogs.binlog_dump import DumpError, dump_tail
+from services.mysql.binlogs.rewind_facts import count_open_transactions, read_rewind_facts
+from services.mysql.binlogs.row_events import ParsedLog, parse_transactions, undo_statements
+from services.mysql.binlogs.row_images import UnreadableEventError
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import LostError, MySQLError
 from services.mysql.literals import quoted_text
-from services.mysql.rewind_facts import count_open_transactions, read_rewind_facts
-from services.mysql.row_events import ParsedLog, parse_transactions, undo_statements
-from services.mysql.row_images import UnreadableEventError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.rejoin.rewind_checks import (

@@ -32,8 +32,8 @@ from services.model.transactions import TransactionSet
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_text
+from services.mysql.polling.worker_errors import STOPPED_BY_ANOTHER_WORKER
 from services.mysql.session import FencedSession
-from services.mysql.worker_errors import STOPPED_BY_ANOTHER_WORKER
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads

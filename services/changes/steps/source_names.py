@@ -17,7 +17,7 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Row
 from services.mysql.literals import quoted_host
-from services.mysql.server_identity import is_same_server
+from services.mysql.protocol.server_identity import is_same_server
 from services.planning.plan import Step
 
 __all__ = ["alias_map", "configured_source", "source_endpoint", "source_of", "with_known_source_name"]

@@ -41,10 +41,10 @@ from services.host import round_trips
 from services.model.keys import NO_KEY
 from services.model.records.notes import Note, NoteCode
 from services.model.writer_change import WriterChange
-from services.mysql.column_values import flag
 from services.mysql.connection import Row
 from services.mysql.errors import LostError, MySQLError, StatementError
-from services.mysql.server_socket import discard_result
+from services.mysql.protocol.column_values import flag
+from services.mysql.protocol.server_socket import discard_result
 from services.mysql.session import FencedSession, LeaseEndedError
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind

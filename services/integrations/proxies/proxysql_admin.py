@@ -14,8 +14,8 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row, TlsFiles
 from services.mysql.errors import TLS_FAILED, ConnectError, LostError, MySQLError, StatementError
-from services.mysql.server_socket import ThreadPools
-from services.mysql.session_state import CHARSET_ONLY
+from services.mysql.protocol.server_socket import ThreadPools
+from services.mysql.protocol.session_state import CHARSET_ONLY
 
 __all__ = ["MonitoredHostgroups", "ProxySQLAdmin", "ProxySQLError"]
 

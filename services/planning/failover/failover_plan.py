@@ -15,10 +15,9 @@ from services.model.keys import NO_KEY
 from services.model.log_prefix import LogPrefix
 from services.model.records.durability_record import NO_RECORD
 from services.model.transactions import TransactionSet
+from services.planning.candidates import Candidate, assess
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import Candidate, assess
 from services.planning.failover.followers import is_lossless_failover
-from services.planning.failover.frozen_cluster import FrozenCluster, is_stop_deferred, with_recorded_semi_sync
 from services.planning.failover.loss import describe_known_loss
 from services.planning.failover.promotion_steps import build_promotion_plan, unblock_appliers
 from services.planning.failover.refusals import (
@@ -32,6 +31,7 @@ from services.planning.failover.refusals import (
 )
 from services.planning.failover.succession import SuccessionCheck
 from services.planning.fitness import is_last_resort
+from services.planning.frozen_cluster import FrozenCluster, is_stop_deferred, with_recorded_semi_sync
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step, StepList
 from services.planning.ranking import PromotionOption, may_run_applier, rank
 from services.planning.step_kinds import StepKind

@@ -14,10 +14,10 @@ from services.model.receiver_restarts import is_user_unstored, lacks_stored_logi
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.rejoin_state import has_unreadable_relay_log, rebuild_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
+from services.planning.candidates import Candidate, StallReason
 from services.planning.compatibility import is_older, keeps_relay_log, why_cannot_follow_successor, why_purged
 from services.planning.eligibility import PromotionPolicy, tolerates_filters
-from services.planning.failover.candidates import Candidate, StallReason
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, is_receiving
+from services.planning.frozen_cluster import FrozenCluster, acknowledges, is_receiving
 from services.planning.plan import SemiSync, Step
 from services.planning.ranking import PromotionOption
 from services.planning.semi_sync.replica_selection import (

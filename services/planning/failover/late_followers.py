@@ -7,12 +7,12 @@ from dataclasses import dataclass, field, replace
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.planning.candidates import assess
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import assess
 from services.planning.failover.followers import plan_followers, planned_semi_sync
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
 from services.planning.failover.promotion_steps import add_repoints
 from services.planning.failover.succession import SuccessionCheck
+from services.planning.frozen_cluster import FrozenCluster, acknowledges
 from services.planning.plan import Step, StepList, point_of_no_return
 from services.planning.ranking import rank
 from services.planning.semi_sync.policy_situation import with_replicas

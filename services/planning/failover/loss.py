@@ -14,8 +14,8 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.model.records.exposure import Exposure
 from services.model.topology.outside_readers import outside_readers
-from services.planning.failover.candidates import Candidate
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.candidates import Candidate
+from services.planning.frozen_cluster import FrozenCluster
 
 __all__ = ["Loss", "describe_known_loss", "estimate_loss", "known_exposure"]
 

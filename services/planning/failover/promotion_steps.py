@@ -13,9 +13,9 @@ from services.model.plurals import pluralize
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.model.topology.outside_readers import outside_readers
+from services.planning.candidates import Candidate, StallReason
 from services.planning.eligibility import PromotionPolicy
 from services.planning.external_sources import attach_external_steps, move_warnings
-from services.planning.failover.candidates import Candidate, StallReason
 from services.planning.failover.followers import (
     Followers,
     blocked_commits_warning,
@@ -23,9 +23,9 @@ from services.planning.failover.followers import (
     plan_followers,
     stays_stopped,
 )
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.failover.loss import estimate_loss
 from services.planning.fitness import closed_warning, drawbacks, is_offline, why_unrouted
+from services.planning.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
 from services.planning.ranking import PromotionOption
 from services.planning.scheduled_events import enable_events_steps, events_warning

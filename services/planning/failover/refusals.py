@@ -21,9 +21,9 @@ from services.model.records.departure import DepartureCause
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
+from services.planning.candidates import Candidate, StallReason, assess
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import Candidate, StallReason, assess
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
+from services.planning.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
 from services.planning.semi_sync.commit_holders import (

@@ -13,10 +13,10 @@ from services.model.log_prefix import LogPrefix
 from services.model.topology.merging import has_lossless_settings
 from services.planning.eligibility import PromotionPolicy, restrict_to_co_master
 from services.planning.failover.failover_plan import plan_drain, plan_freeze, plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges, indirect_replicas
 from services.planning.failover.loss import Loss, estimate_loss
 from services.planning.failover.poll_moments import extrapolate_replicas
 from services.planning.fitness import is_offline
+from services.planning.frozen_cluster import FrozenCluster, acknowledges, indirect_replicas
 from services.planning.mysql_shell import shell_warning
 from services.planning.plan import FailoverPlan, Refusal, Step
 

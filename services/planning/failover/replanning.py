@@ -10,7 +10,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.followers import planned_semi_sync
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, SemiSyncOptions

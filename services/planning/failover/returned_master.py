@@ -13,10 +13,10 @@ from services.model.instance import Instance
 from services.model.log_prefix import LogPrefix
 from services.model.server_runs import is_same_run
 from services.model.topology.merging import has_lossless_settings
+from services.planning.candidates import assess
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import assess
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.fitness import why_closed
+from services.planning.frozen_cluster import FrozenCluster
 
 __all__ = ["may_stay_master"]
 

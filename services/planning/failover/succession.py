@@ -24,12 +24,12 @@ from services.model.records.cluster_record import ClusterKind, MemberState, Role
 from services.model.rejoin_state import rebuild_advice, skipped_transactions
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster, was_never_seen
 from services.planning.failover.refusals import (
     MAX_ABANDONED_TRANSACTIONS,
     accept_loss_advice,
     missing_required_gtids,
 )
+from services.planning.frozen_cluster import FrozenCluster, was_never_seen
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption
 from services.planning.read_only_notes import made_writable_note, stays_read_only_note

@@ -19,8 +19,8 @@ from services.model.lossless import why_not_lossless
 from services.model.poll_timeouts import is_stalled
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import is_receiving
 from services.planning.failover.rehearsal import rehearse
+from services.planning.frozen_cluster import is_receiving
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of

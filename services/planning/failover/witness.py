@@ -20,7 +20,7 @@ from services.model.keys import InstanceKey
 from services.model.receiver_restarts import lacks_stored_login
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import promotion_rule_rank
-from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.frozen_cluster import acknowledges
 
 __all__ = ["Witness", "choose_witnesses"]
 

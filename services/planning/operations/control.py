@@ -9,14 +9,9 @@ from services.cluster_record.write_gate import WriteDecision, WriteReason, write
 from services.model.instance import Instance
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.topology.merging import has_lossless_settings
-from services.planning.operations import (
-    control_gtid,
-    control_logs,
-    control_replication,
-    memory_tables,
-    standby,
-)
-from services.planning.operations.control_subject import Subject, step
+from services.planning import control_replication
+from services.planning.control_subject import Subject, step
+from services.planning.operations import control_gtid, control_logs, memory_tables, standby
 from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.semi_sync.waiting_commits import (

@@ -8,8 +8,8 @@ from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import transactions_missing_on_successor, why_not_comparable
 from services.model.tags import SKIPPED_TRANSACTION
 from services.planning.compatibility import uses_gtid
-from services.planning.operations.control_replication import running_threads, why_not_replica
-from services.planning.operations.control_subject import Subject, step
+from services.planning.control_replication import running_threads, why_not_replica
+from services.planning.control_subject import Subject, step
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads

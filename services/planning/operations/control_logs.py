@@ -5,7 +5,7 @@ from __future__ import annotations
 from services.model.coordinates import BinlogCoordinates, IncomparableCoordinatesError
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.planning.operations.control_subject import Subject, step
+from services.planning.control_subject import Subject, step
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import PurgeOptions

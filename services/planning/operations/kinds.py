@@ -7,10 +7,8 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from services.model.instance import Instance
+from services.planning.control_subject import Subject
 from services.planning.operations.control import CONTROLS, plan_control
-from services.planning.operations.control_subject import Subject
-from services.planning.operations.move_checks import Servers
-from services.planning.operations.moves import MOVES, MoveRequest, plan_move
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.operations.retirement import RETIRE, plan_retirement
 from services.planning.operations.review import review_logins, review_plan
@@ -20,6 +18,8 @@ from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.refetch import needs_refetch, plan_refetch
 from services.planning.rejoin.rejoin import REJOIN, plan_rejoin, plan_replica_rejoin
 from services.planning.rejoin.rewind import REWIND
+from services.planning.relocation.move_checks import Servers
+from services.planning.relocation.moves import MOVES, MoveRequest, plan_move
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
 

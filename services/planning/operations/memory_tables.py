@@ -9,7 +9,7 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.memory_tables import MemoryTables
 from services.model.plurals import name_list
 from services.model.rejoin_state import errant_or_extra_gtids
-from services.planning.operations.control_subject import Subject, step
+from services.planning.control_subject import Subject, step
 from services.planning.plan import Step
 from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.planning.step_kinds import StepKind

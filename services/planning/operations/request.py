@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.operations.control_subject import ControlPolicy
-from services.planning.operations.move_checks import Servers
+from services.planning.control_subject import ControlPolicy
 from services.planning.operations.takeover import TakeoverPolicy
 from services.planning.rejoin.rejoin import RejoinRules
+from services.planning.relocation.move_checks import Servers
 
 __all__ = ["OperationPolicy", "OperationRequest"]
 

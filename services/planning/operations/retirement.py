@@ -8,11 +8,11 @@ from services.model.advice import Command, Prose
 from services.model.instance import Instance
 from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
+from services.planning.candidates import assess
+from services.planning.control_replication import disable_source_step
+from services.planning.control_subject import step
 from services.planning.eligibility import PromotionPolicy
 from services.planning.external_sources import detach_external_steps
-from services.planning.failover.candidates import assess
-from services.planning.operations.control_replication import disable_source_step
-from services.planning.operations.control_subject import step
 from services.planning.operations.routine_checks import absence_of, why_unsupported
 from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.scheduled_events import stop_scheduler_steps

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from services.model.instance import Instance
 from services.model.plurals import name_list
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import is_receiving
 from services.planning.failover.survival import Outcome, predict_commits
+from services.planning.frozen_cluster import is_receiving
 from services.planning.semi_sync.planned_stops import must_prepare_stop
 
 __all__ = ["Absence", "absence_of", "why_unsupported"]

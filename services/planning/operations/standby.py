@@ -5,8 +5,8 @@ from __future__ import annotations
 from services.cluster_record.write_gate import WriteDecision, WriteReason, write_gate
 from services.model.advice import Command, Prose
 from services.model.durability_policy import is_unprotected
+from services.planning.control_subject import Subject, step
 from services.planning.external_sources import detach_external_steps, source_names
-from services.planning.operations.control_subject import Subject, step
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions

@@ -18,7 +18,10 @@ from services.model.binlog_gap import updates_variable
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.watched_backend import backend_warning
+from services.planning.candidates import assess
 from services.planning.compatibility import ReplicationPolicy, why_cannot_follow, why_cannot_follow_successor
+from services.planning.control_replication import disable_source_step, threads_to_keep
+from services.planning.control_subject import step
 from services.planning.credentials import credentials_fix
 from services.planning.eligibility import PromotionPolicy, replicates_by_gtid
 from services.planning.external_sources import (
@@ -28,11 +31,8 @@ from services.planning.external_sources import (
     why_filters_would_return,
     why_not_movable,
 )
-from services.planning.failover.candidates import assess
 from services.planning.fitness import drawbacks, why_unrouted
 from services.planning.mysql_shell import shell_warning
-from services.planning.operations.control_replication import disable_source_step, threads_to_keep
-from services.planning.operations.control_subject import step
 from services.planning.operations.group_takeover import plan_group_takeover
 from services.planning.plan import Plan, Refusal, SemiSync, Step, StepList
 from services.planning.ranking import rank

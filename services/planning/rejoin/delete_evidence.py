@@ -19,7 +19,7 @@ from services.model.server_runs import is_same_run
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.frozen_cluster import FrozenCluster, acknowledges
 from services.planning.rejoin.delete_gate import DeleteFacts, Identity
 from services.planning.semi_sync.commit_holders import (
     clients_of,

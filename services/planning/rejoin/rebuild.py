@@ -25,11 +25,10 @@ from services.model.topology.merging import has_lossless_settings
 from services.model.topology.outside_readers import unpolled_replicas
 from services.model.versions import Version
 from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
+from services.planning.control_replication import disable_source_step
+from services.planning.control_subject import step
 from services.planning.eligibility import promotion_rule_rank
 from services.planning.external_sources import detach_external_steps
-from services.planning.operations.control_replication import disable_source_step
-from services.planning.operations.control_subject import step
-from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
 from services.planning.rejoin.prerequisites import missing_on_servers
 from services.planning.rejoin.rejoin import (
@@ -39,6 +38,7 @@ from services.planning.rejoin.rejoin import (
     extra_transactions,
     has_leftover_channel,
 )
+from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.planning.semi_sync.blocking_check import Shortage, first_shortage, is_acknowledging
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import (

@@ -7,10 +7,10 @@ from services.model.advice import Prose
 from services.model.instance import Instance
 from services.model.rejoin_state import has_unreadable_relay_log, rebuild_advice
 from services.model.topology.merging import has_lossless_settings
-from services.planning.operations.control_subject import step
-from services.planning.operations.move_checks import MoveRefusedError, Servers
+from services.planning.control_subject import step
 from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.rejoin.rejoin import REJOIN
+from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RefetchOptions
 

@@ -26,13 +26,13 @@ from services.model.tags import INCOMPLETE_REWIND
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow, why_would_skip
+from services.planning.control_replication import disable_source_step, threads_to_keep
+from services.planning.control_subject import step
 from services.planning.credentials import credentials_fix
 from services.planning.external_sources import detach_external_steps, why_filters_would_return
 from services.planning.failover.followers import stays_stopped
-from services.planning.operations.control_replication import disable_source_step, threads_to_keep
-from services.planning.operations.control_subject import step
-from services.planning.operations.move_checks import MoveRefusedError, Servers
 from services.planning.plan import Plan, Refusal, Step, in_sequence
+from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.planning.scheduled_events import stop_scheduler_steps
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import (

@@ -13,9 +13,8 @@ from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.rejoin_state import executed_or_retrieved, why_not_comparable
 from services.model.transactions import TransactionSet
-from services.planning.operations.control_replication import disable_source_step
-from services.planning.operations.control_subject import step
-from services.planning.operations.move_checks import MoveRefusedError, Servers
+from services.planning.control_replication import disable_source_step
+from services.planning.control_subject import step
 from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.rejoin.delete_evidence import has_restarted_since
 from services.planning.rejoin.rebuild import steps_after_copy
@@ -26,6 +25,7 @@ from services.planning.rejoin.rewind_checks import (
     ordered_gtids,
     unsafe_settings,
 )
+from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, RewindOptions
 

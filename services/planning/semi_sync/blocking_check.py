@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.failover.frozen_cluster import is_receiving
+from services.planning.frozen_cluster import is_receiving
 from services.planning.plan import Step, stages_of
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind

@@ -24,7 +24,7 @@ from services.model.reported_replica import DumpThread
 from services.model.topology.binlog_readers import JUST_RESTARTED_SECONDS
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.failover.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.frozen_cluster import FrozenCluster, acknowledges
 
 __all__ = [
     "Clients",

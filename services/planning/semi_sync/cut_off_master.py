@@ -10,8 +10,8 @@ from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance
 from services.model.receiver_restarts import lacks_stored_login
 from services.model.records.durability_record import DurabilityRecord
-from services.planning.failover.frozen_cluster import acknowledges, is_receiving
-from services.planning.operations.control_subject import step
+from services.planning.control_subject import step
+from services.planning.frozen_cluster import acknowledges, is_receiving
 from services.planning.plan import Step
 from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind

@@ -9,8 +9,8 @@ from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import Instance
 from services.model.receiver_restarts import may_restart_receiver
 from services.model.records.durability_record import NO_RECORD, Protection
-from services.planning.operations.control_replication import set_replica_semi_sync
-from services.planning.operations.control_subject import step
+from services.planning.control_replication import set_replica_semi_sync
+from services.planning.control_subject import step
 from services.planning.plan import SemiSync, Step
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of

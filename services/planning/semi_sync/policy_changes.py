@@ -27,10 +27,10 @@ from services.model.receiver_restarts import may_restart_receiver
 from services.model.records.cluster_record import Role
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.topology.merging import has_lossless_settings
-from services.planning.failover.frozen_cluster import acknowledges
+from services.planning.control_replication import set_replica_semi_sync
+from services.planning.control_subject import step
 from services.planning.fitness import is_offline
-from services.planning.operations.control_replication import set_replica_semi_sync
-from services.planning.operations.control_subject import step
+from services.planning.frozen_cluster import acknowledges
 from services.planning.plan import Plan, Step, in_sequence
 from services.planning.scheduled_events import start_scheduler_steps
 from services.planning.semi_sync.blocking_check import is_acknowledging

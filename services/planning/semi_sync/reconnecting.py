@@ -10,7 +10,7 @@ from services.model.channel import NETWORK_ERRNOS
 from services.model.durability_policy import is_excluded_from_automation
 from services.model.instance import Instance, ThreadState
 from services.model.receiver_restarts import lacks_stored_login
-from services.planning.operations.control_subject import step
+from services.planning.control_subject import step
 from services.planning.plan import Plan, Step, StepList
 from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind

@@ -13,11 +13,11 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.model.receiver_restarts import may_restart_receiver
-from services.planning.failover.orphans import NO_ROUNDS, EarlierRounds
-from services.planning.operations.control_replication import disable_source_step, set_replica_semi_sync
-from services.planning.operations.control_subject import step
-from services.planning.operations.move_checks import Servers
+from services.planning.control_replication import disable_source_step, set_replica_semi_sync
+from services.planning.control_subject import step
 from services.planning.plan import Plan, Step, StepList
+from services.planning.relocation.move_checks import Servers
+from services.planning.relocation.orphans import NO_ROUNDS, EarlierRounds
 from services.planning.semi_sync.replica_selection import sort_by_preference
 from services.planning.step_kinds import StepKind
 

@@ -9,8 +9,8 @@ from services.model.durability_policy import DurabilityPolicy, is_remote, why_ca
 from services.model.instance import Instance, ThreadState
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
+from services.planning.control_subject import step
 from services.planning.eligibility import promotion_rule_rank
-from services.planning.operations.control_subject import step
 from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DurabilityOptions

@@ -19,7 +19,7 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.receiver_restarts import lacks_stored_login
 from services.model.records.cluster_record import Role
-from services.planning.operations.control_subject import step
+from services.planning.control_subject import step
 from services.planning.plan import Step, StepList
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.policy_situation import has_other_writer

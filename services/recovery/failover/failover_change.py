@@ -26,8 +26,8 @@ from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry
 from services.model.request_errors import NodeError
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.session import LeaderLease
-from services.planning.failover.frozen_cluster import indirect_replicas
 from services.planning.failover.loss import known_exposure
+from services.planning.frozen_cluster import indirect_replicas
 from services.policies.recovery import promotion_policy
 from services.recovery.failover.inherited_channels import with_inherited_channels
 from services.recovery.failover.pre_failover import view_after_hooks

@@ -22,7 +22,7 @@ from services.host.tasks import TaskSet
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.session import LeaderLease
-from services.mysql.standby import StandbyConnections
+from services.mysql.watching.standby import StandbyConnections
 from services.policies.polling import login
 from services.policies.recovery import timing
 

@@ -10,17 +10,17 @@ from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.changes.cluster_view import ClusterView
 from services.config import EffectiveSettings
 from services.model.keys import InstanceKey
-from services.planning.failover.orphans import (
+from services.planning.operations.read_only_master import plan_make_writable
+from services.planning.operations.review import review_plan
+from services.planning.plan import Plan
+from services.planning.relocation.move_checks import Servers
+from services.planning.relocation.orphans import (
     NO_ROUNDS,
     EarlierRounds,
     plan_for_co_master,
     plan_for_group_member,
     plan_for_intermediate,
 )
-from services.planning.failover.read_only_master import plan_make_writable
-from services.planning.operations.move_checks import Servers
-from services.planning.operations.review import review_plan
-from services.planning.plan import Plan
 from services.planning.semi_sync.repair import plan_semi_sync
 from services.policies.operations import operation_policy
 

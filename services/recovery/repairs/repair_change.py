@@ -20,8 +20,8 @@ from services.host.times import utc_now
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, JournalEntry
 from services.model.topology.aliases import LOST_IN_RECOVERY
-from services.planning.failover.orphans import EarlierRounds
 from services.planning.plan import Plan
+from services.planning.relocation.orphans import EarlierRounds
 from services.planning.step_kinds import StepKind
 from services.recovery.failure_detections import build_analysis_entry
 from services.recovery.preconditions import repair_backoff_key

@@ -18,7 +18,7 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError
-from services.mysql.last_addresses import LastAddress, last_address, remember_address
+from services.mysql.protocol.last_addresses import LastAddress, last_address, remember_address
 
 __all__ = ["REPLICAS_MAX", "check_master", "encode_quorum_query", "handle_quorum_query", "parse_member_view"]
 

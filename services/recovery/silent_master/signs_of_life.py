@@ -8,10 +8,10 @@ from typing import NamedTuple
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.channels_from_rows import default_channel
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, MySQLError, StatementError
+from services.mysql.polling.channels_from_rows import default_channel
 
 __all__ = ["TrafficMonitor", "is_responding"]
 

@@ -30,8 +30,8 @@ from services.host.times import utc_now
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
-from services.mysql.admin_port import AdminPort
 from services.mysql.errors import ConnectError
+from services.mysql.protocol.admin_port import AdminPort
 from services.planning.failover.witness import Witness, choose_witnesses
 from services.policies.polling import login
 from services.recovery.silent_master.signs_of_life import TrafficMonitor, is_responding

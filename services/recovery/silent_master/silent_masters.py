@@ -13,7 +13,7 @@ from services.config import settings_for
 from services.host.tasks import TaskSet
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.mysql.last_addresses import remember_server
+from services.mysql.protocol.last_addresses import remember_server
 from services.recovery.silent_master.silence import SilenceContext, SilentMasterWatch
 
 __all__ = ["SilentMasters"]

@@ -18,7 +18,7 @@ from services.changes.steps.event_scheduler import disable_events
 from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.model import instance
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.mysql import binlog_gtids
+from services.mysql.binlogs import binlog_gtids
 from services.mysql.connection import Connection
 from services.mysql.errors import StatementError
 from services.mysql.login import Login

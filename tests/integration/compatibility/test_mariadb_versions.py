@@ -18,8 +18,8 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError
-from services.mysql.poll import PartialPollError, PolledServer
-from services.mysql.poll_queries import Topic
+from services.mysql.polling.poll import PartialPollError, PolledServer
+from services.mysql.polling.poll_queries import Topic
 from services.sandbox.topology import TopologySpec
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.servers import Stage, StandaloneServer, mariadb_or_skip

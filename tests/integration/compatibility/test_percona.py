@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from services.model.commit_wait import WaitCause
-from services.mysql.commit_look import CommitSampler
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
+from services.mysql.polling.commit_look import CommitSampler
 from tests.support.waiting import wait_until_async
 
 pytestmark = pytest.mark.long

@@ -15,7 +15,7 @@ from services.changes.failover.failover_run import DeadMasterRecovery
 from services.changes.steps.appliers import stop_both_threads
 from services.model.records.recoveries import JournalPhase
 from services.mysql.errors import ConnectError
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Step

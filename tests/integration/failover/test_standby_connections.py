@@ -6,7 +6,7 @@ import pytest
 
 from services.changes.sessions import Sessions
 from services.mysql.connection import Login
-from services.mysql.standby import StandbyConnections
+from services.mysql.watching.standby import StandbyConnections
 from services.planning.timing import Timing
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.mysql.general_log import general_log, start_general_log

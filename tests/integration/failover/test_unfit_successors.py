@@ -8,7 +8,7 @@ import pytest
 from services.changes.errors import ChangeRefusedError
 from services.model.master_settings import MASTER_SETTINGS, VARIABLE_NAMES, Effect
 from services.mysql.connection import Login
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from services.planning.fitness import drawbacks, is_closed, mismatches, why_closed
 from tests.support.changes.dba_actions import run_command
 from tests.support.changes.healing import self_healing_cluster

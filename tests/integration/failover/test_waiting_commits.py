@@ -14,10 +14,10 @@ from services.changes.steps.blocking_sessions import blocking_sessions
 from services.changes.steps.client_sessions import kill_waiting_writers, list_clients
 from services.changes.steps.fencing import fence
 from services.model.records.recoveries import JournalPhase
-from services.mysql.commit_look import CommitSampler
+from services.mysql.clients.open_transactions import read_open_transactions
 from services.mysql.errors import StatementError
-from services.mysql.open_transactions import read_open_transactions
-from services.mysql.poll import PolledServer
+from services.mysql.polling.commit_look import CommitSampler
+from services.mysql.polling.poll import PolledServer
 from services.mysql.session import FencedSession
 from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.step_kinds import StepKind

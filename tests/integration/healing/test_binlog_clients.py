@@ -10,7 +10,7 @@ import pytest
 from services.changes.saved_transactions import TransactionSaver
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
-from services.mysql.binlog_clients import ClientTracker
+from services.mysql.binlogs.binlog_clients import ClientTracker
 from services.mysql.connection import Login
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from tests.support.changes.healing import self_healing_cluster

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from services.changes.operation_run import OperationRun
-from services.planning.operations.control_subject import step
+from services.planning.control_subject import step
 from services.planning.plan import Plan, in_sequence
 from services.planning.step_kinds import StepKind
 from tests.support.changes.recovery_harness import RecoveryHarness

@@ -12,7 +12,7 @@ from services.inspection.survey import survey
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
 from services.mysql.errors import ConnectError
-from services.mysql.last_addresses import LastAddress, remember_address
+from services.mysql.protocol.last_addresses import LastAddress, remember_address
 from services.node.health_warnings import collect_warnings
 from services.policies.logins import login
 from services.store.backend import backend_of

@@ -16,7 +16,7 @@ from services.model.channel import ThreadState
 from services.model.instance import Instance, Observation
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.conftest import MakeTopology
@@ -183,7 +183,7 @@ async def test_a_requested_check_is_reported_immediately_even_during_a_burst(
     try:
         await wait_until_async(lambda: polls.seen)
         # The burst outlasts the wait for the report.
-        with mock.patch("services.mysql.watcher.BURST_SECONDS", (0.0, 600.0, 600.0)):
+        with mock.patch("services.mysql.watching.watcher.BURST_SECONDS", (0.0, 600.0, 600.0)):
             watcher.check_now(burst=True)
             await asyncio.sleep(0.1)
             began = time.monotonic()
@@ -203,7 +203,7 @@ async def test_enabled_semi_sync_is_reported_by_the_first_check_of_a_burst(
     watcher.start()
     try:
         await wait_until_async(lambda: polls.seen)
-        with mock.patch("services.mysql.watcher.BURST_SECONDS", (0.0, 600.0, 600.0)):
+        with mock.patch("services.mysql.watching.watcher.BURST_SECONDS", (0.0, 600.0, 600.0)):
             mariadb_server.execute("SET GLOBAL rpl_semi_sync_master_enabled = ON")
             watcher.check_now(burst=True)
             await wait_until_async(lambda: polls.seen[-1][1].semi_sync_master_enabled)

@@ -9,10 +9,10 @@ from dataclasses import replace
 import pytest
 
 from services.model.instance import CheckOutcome, Instance, Observation
-from services.mysql import classification
-from services.mysql.classification import Classifier, ClassifyingQueries
 from services.mysql.connection import Login
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.polling import classification
+from services.mysql.polling.classification import Classifier, ClassifyingQueries
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until_async

@@ -13,11 +13,11 @@ import pytest
 from services.host.ports import free_port
 from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
-from services.mysql.classification import ClassifyingQueries
 from services.mysql.connection import Connection, Login, TlsFiles
 from services.mysql.errors import ConnectError, LostError, MySQLError, StatementError
-from services.mysql.poll import PolledServer
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.polling.classification import ClassifyingQueries
+from services.mysql.polling.poll import PolledServer
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from tests.integration.monitoring.bad_greetings import (
     BAD,
 )

@@ -17,7 +17,7 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, StatementError
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from tests.support.folders import short_directory

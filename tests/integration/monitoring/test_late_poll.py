@@ -6,8 +6,8 @@ import pytest
 
 from services.model.instance import CheckOutcome, Observation
 from services.mysql.connection import Login
-from services.mysql.poll_queries import PollQuery, Topic
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.polling.poll_queries import PollQuery, Topic
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from services.planning.fitness import is_offline
 from tests.conftest import MakeTopology
 from tests.support.mysql.servers import StandaloneServer
@@ -108,7 +108,7 @@ async def test_a_light_poll_reports_the_current_uptime(
 async def test_a_connection_that_is_closed_during_a_burst_is_noticed_at_once(
     mariadb_server: StandaloneServer, monkeypatch
 ) -> None:
-    monkeypatch.setattr("services.mysql.watcher.BURST_SECONDS", (0.0, 60.0, 60.0))
+    monkeypatch.setattr("services.mysql.watching.watcher.BURST_SECONDS", (0.0, 60.0, 60.0))
     seen: list[Observation] = []
     login = Login(mariadb_server.user, mariadb_server.password)
     watcher = Watcher(mariadb_server.key, login, WatchPolicy(poll=600), seen.append)

@@ -12,10 +12,15 @@ from services.host.ports import free_port
 from services.model.instance import Observation
 from services.model.keys import InstanceKey
 from services.model.topology.name_table import NamePolicy
-from services.mysql import server_identity as names
 from services.mysql.connection import Login
-from services.mysql.server_identity import is_other_server, is_same_server, resolved_name, why_not_same_server
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.protocol import server_identity as names
+from services.mysql.protocol.server_identity import (
+    is_other_server,
+    is_same_server,
+    resolved_name,
+    why_not_same_server,
+)
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from services.sandbox.binaries import Mysqld
 from services.sandbox.topology import TopologySpec
 from tests.support.mysql.servers import StandaloneServer

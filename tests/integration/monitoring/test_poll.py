@@ -14,12 +14,12 @@ from services.host.ports import free_port
 from services.model.channel import ThreadState
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql import poll as polling
 from services.mysql.connection import Login
 from services.mysql.errors import StatementError
-from services.mysql.instance_from_answers import DiscoveryPolicy
-from services.mysql.poll import PolledServer
-from services.mysql.poll_queries import PollQuery, Topic
+from services.mysql.polling import poll as polling
+from services.mysql.polling.instance_from_answers import DiscoveryPolicy
+from services.mysql.polling.poll import PolledServer
+from services.mysql.polling.poll_queries import PollQuery, Topic
 from services.sandbox.binaries import find_mysqld
 from tests.conftest import MakeTopology
 from tests.support.changes.recovery_harness import login_of

@@ -16,11 +16,11 @@ from services.config import from_mapping
 from services.model.instance import CheckOutcome, Observation
 from services.monitoring.inventory import Inventory
 from services.monitoring.transport.report_exchange import ReportSender, decode_reports, encode_reports
-from services.mysql.commit_look import CommitSampler
 from services.mysql.connection import Connection, Login
-from services.mysql.poll import HELLO, PolledServer
-from services.mysql.quiet_polls import QuietPolls
-from services.mysql.text_protocol import ReplyReader
+from services.mysql.polling.commit_look import CommitSampler
+from services.mysql.polling.poll import HELLO, PolledServer
+from services.mysql.polling.quiet_polls import QuietPolls
+from services.mysql.protocol.text_protocol import ReplyReader
 from services.policies.polling import inventory_policy
 from services.sandbox.binaries import find_mysqld
 from services.sandbox.topology import TopologySpec

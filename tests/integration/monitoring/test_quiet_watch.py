@@ -8,10 +8,10 @@ import pytest
 from services.model.instance import CheckOutcome
 from services.mysql.connection import Login
 from services.mysql.login import TlsFiles
-from services.mysql.pacer import Pacer, Turn
-from services.mysql.progress_reader import ProgressReader
-from services.mysql.reply_pattern import ReplyPattern
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.polling.progress_reader import ProgressReader
+from services.mysql.polling.reply_pattern import ReplyPattern
+from services.mysql.watching.pacer import Pacer, Turn
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from services.sandbox.topology import TopologySpec
 from tests.support.hosts.certificates import Authority
 from tests.support.hosts.distant_hosts import distant_namespaces

@@ -7,11 +7,11 @@ import pytest
 
 from services.changes.steps.replication_account import read_account
 from services.model.instance import Instance
-from services.mysql.classification import Classifier, ClassifyingQueries
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_text
-from services.mysql.poll import PolledServer
+from services.mysql.polling.classification import Classifier, ClassifyingQueries
+from services.mysql.polling.poll import PolledServer
 from services.mysql.privileges import SHOW_GRANTS, account_of
 from services.mysql.session import FencedSession
 from services.sandbox.binaries import find_mariadbd, find_mysqld

@@ -19,9 +19,9 @@ from services.host.ports import free_port
 from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login, TlsFiles
-from services.mysql.poll import PartialPollError, PolledServer
-from services.mysql.poll_queries import PollQuery, Topic
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.polling.poll import PartialPollError, PolledServer
+from services.mysql.polling.poll_queries import PollQuery, Topic
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from tests.conftest import MakeTopology
 from tests.integration.monitoring.bad_greetings import (
     BAD,

@@ -6,7 +6,7 @@ import pymysql
 import pytest
 
 from services.changes.errors import ChangeRefusedError
-from services.mysql.active_clients import list_connections
+from services.mysql.clients.active_clients import list_connections
 from services.planning.operations.takeover import END_TRANSACTIONS
 from tests.support.changes.operation_runner import operation_runner
 from tests.support.changes.recovery_harness import login_of

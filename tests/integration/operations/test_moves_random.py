@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from services.planning.operations.moves import MOVES
 from services.planning.plan import Plan
+from services.planning.relocation.moves import MOVES
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.changes.replica_moves import Moves, running_topology, without_gtid
 from tests.support.mysql.writing_client import writing

@@ -14,10 +14,10 @@ from services.inspection.rewind_survey import rewind_notes
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.binlog_dump import dump_transactions, prepare_dump
+from services.mysql.binlogs.binlog_dump import dump_transactions, prepare_dump
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from services.planning.plan import Step
 from services.planning.rejoin.rewind import REWINDING
 from services.planning.step_options import RewindOptions

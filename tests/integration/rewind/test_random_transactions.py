@@ -11,10 +11,10 @@ from contextlib import suppress
 import pymysql
 import pytest
 
-from services.mysql.binlog_dump import dump_tail
+from services.mysql.binlogs.binlog_dump import dump_tail
+from services.mysql.binlogs.row_events import parse_transactions
+from services.mysql.binlogs.row_images import UnreadableEventError
 from services.mysql.connection import Connection
-from services.mysql.row_events import parse_transactions
-from services.mysql.row_images import UnreadableEventError
 from tests.integration.rewind.expressions import COLUMNS, DEPENDENT, INDEPENDENT, usable_on
 from tests.support.mysql.all_types import column_types, literal
 

@@ -14,7 +14,7 @@ from pymysql.cursors import DictCursor
 
 from services.model.instance import Instance
 from services.mysql.connection import Login
-from services.mysql.poll import PartialPollError, PolledServer
+from services.mysql.polling.poll import PartialPollError, PolledServer
 from services.mysql.privileges import MYSQL_READS
 from services.sandbox.accounts import Account
 from services.sandbox.flavours import FLAVOURS, MARIADB, MYSQL

@@ -7,7 +7,7 @@ from services.integrations.proxies.proxysql_admin import ProxySQLAdmin, ProxySQL
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
 from services.mysql.errors import ConnectError
-from services.mysql.last_addresses import LastAddress, remember_address
+from services.mysql.protocol.last_addresses import LastAddress, remember_address
 from services.policies.logins import login
 from services.store.backend import backend_of
 from services.store.errors import StoreError

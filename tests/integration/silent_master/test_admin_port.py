@@ -14,9 +14,9 @@ import pytest
 from services.changes.sessions import Sessions
 from services.inspection import pool_survey
 from services.model.instance import CheckOutcome
-from services.mysql.admin_port import AdminPort
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError
+from services.mysql.protocol.admin_port import AdminPort
 from services.planning.timing import Timing
 from tests.integration.api.check_command import check, minimal_settings
 from tests.support.changes.fakes import FakeLease

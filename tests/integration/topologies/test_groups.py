@@ -6,7 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from services.mysql.connection import Login
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from tests.support.backends.replicated_groups import LoggingGalera, WatchedGroup
 from tests.support.nodes.node import orchestray
 from tests.support.waiting import wait_until

@@ -8,7 +8,7 @@ import pymysql
 import pytest
 
 from services.changes.steps.external_positions import adopt_positions
-from services.mysql.channel_columns import ColumnKind, classify
+from services.mysql.channels.channel_columns import ColumnKind, classify
 from services.mysql.dialect import dialect_for, modern_columns
 from services.mysql.session import FencedSession
 from services.planning.plan import Step

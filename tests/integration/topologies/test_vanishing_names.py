@@ -8,8 +8,8 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError
-from services.mysql.last_addresses import remember_server
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
+from services.mysql.protocol.last_addresses import remember_server
 from tests.support.changes.healing import self_healing_cluster
 
 

@@ -12,7 +12,8 @@ from unittest.mock import patch
 from services.analysis import evidence, report
 from services.changes import cluster_states
 from services.changes.failover import failover_run
-from services.planning.failover import candidates, failover_plan
+from services.planning import candidates
+from services.planning.failover import failover_plan
 from services.planning.plan import Cause, FailoverPlan, RefusalCode
 from services.planning.semi_sync import commit_holders
 from services.planning.step_kinds import StepKind

@@ -34,9 +34,9 @@ from services.monitoring.poll_changes import Changes
 from services.monitoring.semi_sync_tracker import SemiSyncTracker
 from services.mysql.connection import Login
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import indirect_replicas
-from services.planning.failover.orphans import EarlierRounds
+from services.planning.frozen_cluster import indirect_replicas
 from services.planning.plan import Plan
+from services.planning.relocation.orphans import EarlierRounds
 from services.planning.semi_sync.commit_holders import after_promotion
 from services.policies.recovery import promotion_policy
 from services.recovery.preconditions import Preconditions, repair_backoff_key

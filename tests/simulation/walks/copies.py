@@ -14,7 +14,7 @@ from services.model.gtid_text import parse_gtids
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.transactions import TransactionSet
-from services.mysql.binlog_dump import DumpError, DumpResult
+from services.mysql.binlogs.binlog_dump import DumpError, DumpResult
 from services.operations.progress import requested_by
 from services.planning.plan import Step
 from services.planning.rejoin.copy_checks import Catalog

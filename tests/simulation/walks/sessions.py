@@ -7,7 +7,7 @@ from typing import Any
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.mysql.dialect import dialect_for
-from services.mysql.reserved_connection import CONNECTION_USE
+from services.mysql.protocol.reserved_connection import CONNECTION_USE
 from tests.simulation.recoveries import polls
 from tests.simulation.walks.site import CLIENTS, Host
 from tests.simulation.walks.steps import WalkSteps

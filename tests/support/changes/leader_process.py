@@ -44,7 +44,7 @@ from services.model.topology.merging import merge
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from services.mysql.session import FencedSession, LeaderLease
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest

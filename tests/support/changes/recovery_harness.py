@@ -20,9 +20,9 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalPhase
 from services.model.topology.merging import merge
 from services.mysql.connection import Login
-from services.mysql.poll import PolledServer
+from services.mysql.polling.poll import PolledServer
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import indirect_replicas
+from services.planning.frozen_cluster import indirect_replicas
 from services.planning.step_kinds import StepKind
 from services.planning.timing import Timing
 from services.sandbox.server import MySQLServer

@@ -24,8 +24,8 @@ from services.model.topology.merging import merge
 from services.model.topology.tree import TreePolicy, derive
 from services.mysql.dialect import modern_columns
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.plan import Plan, Refusal
+from services.planning.relocation.moves import MoveRequest, plan_move
 from services.planning.step_kinds import StepKind
 from services.sandbox.binaries import Mysqld
 from services.sandbox.flavours import MARIADB, MYSQL

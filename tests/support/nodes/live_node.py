@@ -24,7 +24,7 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.monitoring.inventory import Inventory
 from services.monitoring.store_sync import StoreSync
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from services.operations.service import OperationService
 from services.policies.polling import inventory_policy, login, watch_policy
 from services.sandbox.topology import MySQLTopology

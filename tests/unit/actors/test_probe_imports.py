@@ -48,6 +48,6 @@ def test_a_probe_imports_no_heavy_libraries_or_unneeded_packages() -> None:
         timeout=60,
     )
     modules = set(done.stdout.decode().split())
-    assert "services.mysql.watcher" in modules
+    assert "services.mysql.watching.watcher" in modules
     assert {name for name in modules if name.startswith(HEAVY_LIBRARIES)} == set()
     assert {name for name in modules if name.startswith(UNNEEDED_PACKAGES)} == set()

@@ -20,7 +20,7 @@ from services.model.records.recoveries import AnalysisEntry, JournalEntry, Journ
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan
 from tests.unit.api.memory_node import ALONE, R1, M, MemoryNode, fleet, settings
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site

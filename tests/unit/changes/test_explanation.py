@@ -26,7 +26,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import RefusalCode
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, plan_of, replica

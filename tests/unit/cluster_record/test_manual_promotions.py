@@ -13,9 +13,9 @@ from services.cluster_record.write_gate import Condition
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.records.cluster_record import MemberState
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.succession import SuccessionCheck
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import RefusalCode
 from tests.support.messages import mentions
 from tests.unit.planning import builders

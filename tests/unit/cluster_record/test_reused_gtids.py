@@ -10,7 +10,7 @@ from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.rejoin_state import rejoin_advice
 from services.model.topology.aliases import REBUILDING
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.rejoin.delete_evidence import (
     gtids_reused_since_restore,
     identity_of,

@@ -18,8 +18,8 @@ from services.model.keys import NO_KEY
 from services.model.records.cluster_record import ClusterKind
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.rejoin.delete_evidence import state_at_failover
 from services.planning.semi_sync.policy_changes import due_plans

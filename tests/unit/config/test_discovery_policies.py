@@ -8,7 +8,7 @@ from services.config import from_mapping
 from services.model.keys import InstanceKey
 from services.model.topology.name_table import NamePolicy
 from services.monitoring.policy import InventoryPolicy
-from services.mysql.watcher import WatchPolicy
+from services.mysql.watching.watcher import WatchPolicy
 from services.policies.polling import inventory_policy, watch_policy
 
 BASE: dict[str, object] = {"BackendDB": "sqlite", "SQLite3DataFile": "x"}

@@ -7,8 +7,8 @@ import pytest
 from services.analysis import AnalysisCode, AnalysisPolicy, analyze
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.mysql.instance_from_answers import DiscoveryPolicy, _replica_fields
-from services.mysql.poll_queries import Topic
+from services.mysql.polling.instance_from_answers import DiscoveryPolicy, _replica_fields
+from services.mysql.polling.poll_queries import Topic
 from services.planning.semi_sync.commit_holders import clients_of
 from tests.unit.monitoring.observations import MASTER, UTC, failed, inventory_with, ok
 from tests.unit.planning import builders

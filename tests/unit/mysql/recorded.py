@@ -10,7 +10,7 @@ import re
 from typing import Any
 
 from services.mysql.dialect import dialect_for
-from services.mysql.poll_queries import Topic, poll_queries
+from services.mysql.polling.poll_queries import Topic, poll_queries
 
 __all__ = ["ORIGINS", "RDS_REPLICA_STATUS", "REAL", "SERVERS", "recorded_results"]
 

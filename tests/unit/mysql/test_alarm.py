@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 
-from services.mysql.alarm import Alarm, ReplyTimeout
+from services.mysql.watching.alarm import Alarm, ReplyTimeout
 from tests.support.waiting import wait_until_async
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from services.model.gtid import GtidSet
-from services.mysql.binlog_gtids import binlogs_containing
+from services.mysql.binlogs.binlog_gtids import binlogs_containing
 
 A = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 B = "4e11fa47-71ca-11e1-9e33-c80aa9429562"

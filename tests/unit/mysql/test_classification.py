@@ -6,9 +6,9 @@ from dataclasses import fields
 
 from services.config import Settings
 from services.model.keys import InstanceKey
-from services.mysql.classification import _KEYS, Classifier, ClassifyingQueries
 from services.mysql.connection import Login
 from services.mysql.errors import StatementError
+from services.mysql.polling.classification import _KEYS, Classifier, ClassifyingQueries
 
 
 def test_a_failing_query_is_named_as_in_the_configuration() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from services.mysql.dialect import DIALECTS, dialect_for, modern_columns
-from services.mysql.poll_queries import poll_queries
+from services.mysql.polling.poll_queries import poll_queries
 
 DB1 = {"HOST": "'db1'", "PORT": "3306"}
 

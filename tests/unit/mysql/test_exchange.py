@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from services.mysql.exchange import ClosedError, Exchange, NoReplyError
-from services.mysql.text_protocol import PING, ErrorReply
+from services.mysql.protocol.exchange import ClosedError, Exchange, NoReplyError
+from services.mysql.protocol.text_protocol import PING, ErrorReply
 from tests.support.hosts.promises import check_speed
 from tests.support.waiting import wait_until_async
 from tests.unit.mysql.replies import Table, error_reply, reply

@@ -2,8 +2,8 @@
 
 import pytest
 
-from services.mysql.channel_columns import unknown_settings, unsupported_settings
-from services.mysql.external_channels import skipped_positions, with_skipped
+from services.mysql.channels.channel_columns import unknown_settings, unsupported_settings
+from services.mysql.polling.external_channels import skipped_positions, with_skipped
 
 SKIPPED = skipped_positions([{"applied": "0-1-7,5-9-100,6-9-3", "logged": "0-1-50,5-9-90,6-9-3"}])
 

@@ -15,8 +15,12 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.mysql.dialect import dialect_for
-from services.mysql.instance_from_answers import DiscoveryPolicy, instance_from_poll, registered_replicas
-from services.mysql.poll_queries import Topic, poll_queries
+from services.mysql.polling.instance_from_answers import (
+    DiscoveryPolicy,
+    instance_from_poll,
+    registered_replicas,
+)
+from services.mysql.polling.poll_queries import Topic, poll_queries
 from tests.unit.mysql.recorded import ORIGINS, RDS_REPLICA_STATUS, SERVERS, recorded_results
 
 MARIADB = frozenset(name for name in SERVERS if name.startswith("MariaDB"))

@@ -2,7 +2,7 @@
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.group_backlog import GroupBacklog
+from services.mysql.polling.group_backlog import GroupBacklog
 
 KEY, GROUP = InstanceKey("db1", 3306), "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa"
 

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.instance_from_answers import Answers, DiscoveryPolicy, instance_from_poll
-from services.mysql.poll_queries import Topic
+from services.mysql.polling.instance_from_answers import Answers, DiscoveryPolicy, instance_from_poll
+from services.mysql.polling.poll_queries import Topic
 from tests.unit.mysql.recorded import SERVERS, recorded_results
 
 KEY = InstanceKey("a", 3306)

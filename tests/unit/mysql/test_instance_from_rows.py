@@ -10,9 +10,9 @@ import pytest
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.mysql.channels_from_rows import apply_replica_status
-from services.mysql.instance_from_answers import discovered_replicas
-from services.mysql.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
+from services.mysql.polling.channels_from_rows import apply_replica_status
+from services.mysql.polling.instance_from_answers import discovered_replicas
+from services.mysql.polling.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
 
 BLANK = Instance(key=InstanceKey("a", 3306))
 SETTINGS: dict[str, Any] = {

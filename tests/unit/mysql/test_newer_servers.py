@@ -9,7 +9,7 @@ import pytest
 from services.config import Settings
 from services.model.coordinates import BinlogCoordinates
 from services.model.lossless import why_not_lossless
-from services.mysql.channel_options import parse_channel_options
+from services.mysql.channels.channel_options import parse_channel_options
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.node.publishing import Publishing

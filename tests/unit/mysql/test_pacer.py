@@ -8,9 +8,9 @@ import pytest
 
 from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
-from services.mysql import pacer as pacer_module
-from services.mysql.fair_timeouts import FairTimeouts
-from services.mysql.pacer import Pacer, Rank
+from services.mysql.watching import pacer as pacer_module
+from services.mysql.watching.fair_timeouts import FairTimeouts
+from services.mysql.watching.pacer import Pacer, Rank
 
 RANKS = [Rank.HAS_FINDING] * 20 + [Rank.ORDINARY] * 180 + [Rank.CANNOT_ACKNOWLEDGE] * 300
 INTERVAL, TICK = 5.0, 0.05

@@ -2,7 +2,7 @@
 
 import pytest
 
-from services.mysql.statement_kinds import is_read
+from services.mysql.clients.statement_kinds import is_read
 
 
 @pytest.mark.parametrize(

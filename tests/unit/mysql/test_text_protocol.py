@@ -9,8 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from services.mysql.reply_pattern import ReplyPattern
-from services.mysql.text_protocol import ErrorReply, MalformedError, ReplyReader, Result, query_packet
+from services.mysql.polling.reply_pattern import ReplyPattern
+from services.mysql.protocol.text_protocol import (
+    ErrorReply,
+    MalformedError,
+    ReplyReader,
+    Result,
+    query_packet,
+)
 from tests.unit.mysql.replies import Table, error_reply, reply
 
 _TEXTS = st.none() | st.text(max_size=5) | st.sampled_from(["x" * 250, "y" * 251, "z" * 70_000])

@@ -12,7 +12,7 @@ import pytest
 from services.host.ports import free_port
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
-from services.mysql.watcher import Watcher, WatchPolicy
+from services.mysql.watching.watcher import Watcher, WatchPolicy
 from tests.support.waiting import wait_until_async
 
 

@@ -7,7 +7,7 @@ from typing import Any, cast
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import StatementError
-from services.mysql.worker_errors import WorkerErrors
+from services.mysql.polling.worker_errors import WorkerErrors
 
 COORDINATOR_ERROR = (
     "Coordinator stopped because there were error(s) in the worker(s). The most recent failure being: …"

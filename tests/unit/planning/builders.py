@@ -18,9 +18,9 @@ from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
-from services.planning.operations.move_checks import Servers
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Refusal, Step
+from services.planning.relocation.move_checks import Servers
 from services.planning.step_kinds import StepKind
 
 UUIDS = {

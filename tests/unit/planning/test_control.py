@@ -10,8 +10,8 @@ import pytest
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
+from services.planning.control_subject import ControlPolicy, Subject
 from services.planning.operations.control import CONTROLS, plan_control
-from services.planning.operations.control_subject import ControlPolicy, Subject
 from services.planning.plan import Plan, Refusal
 from services.planning.step_options import DelayOptions, Threads
 from tests.support.messages import mentions

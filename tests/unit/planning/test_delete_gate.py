@@ -7,7 +7,7 @@ import pytest
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.rejoin.delete_evidence import gtids_reused_since_failover, was_undone
 from services.planning.rejoin.delete_gate import (
     Condition,

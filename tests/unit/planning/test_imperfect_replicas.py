@@ -7,9 +7,9 @@ import pytest
 from services.model.instance import ThreadState
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
 from services.planning.failover.replanning import can_skip_slow_replica
+from services.planning.frozen_cluster import FrozenCluster
 from tests.unit.planning.builders import (
     LOSSLESS,
     acknowledging,

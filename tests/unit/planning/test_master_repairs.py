@@ -7,9 +7,9 @@ from dataclasses import replace
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterRecord, Member, Role
 from services.planning.eligibility import restrict_to_co_master
-from services.planning.failover.orphans import NO_ROUNDS
-from services.planning.failover.read_only_master import plan_make_writable
+from services.planning.operations.read_only_master import plan_make_writable
 from services.planning.plan import RefusalCode
+from services.planning.relocation.orphans import NO_ROUNDS
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions
 from tests.unit.planning.builders import (

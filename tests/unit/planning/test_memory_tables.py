@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from services.model.memory_tables import MemoryTables
 from services.model.row_changes import TableName
+from services.planning.control_subject import Subject
 from services.planning.operations.control import plan_control
-from services.planning.operations.control_subject import Subject
 from services.planning.operations.memory_tables import restart_notes, why_restart_would_stop
 from tests.unit.planning.builders import healthy_replica, key, master
 

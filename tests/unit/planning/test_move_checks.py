@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.plan import Plan, Refusal
+from services.planning.relocation.moves import MoveRequest, plan_move
 from tests.unit.planning.builders import key, master, replica
 
 

@@ -10,8 +10,8 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.operations.moves import MoveRequest, plan_move
 from services.planning.plan import Plan, Refusal
+from services.planning.relocation.moves import MoveRequest, plan_move
 from services.planning.rollback import plan_rollback
 from tests.support.messages import mentions
 from tests.unit.planning.builders import key, master, replica, transactions

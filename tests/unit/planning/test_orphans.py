@@ -10,15 +10,15 @@ from services.model.addresses import match_nothing
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.planning.compatibility import ReplicationPolicy
-from services.planning.failover.orphans import (
+from services.planning.plan import Plan
+from services.planning.relocation.move_checks import Servers
+from services.planning.relocation.orphans import (
     NO_ROUNDS,
     EarlierRounds,
     plan_for_co_master,
     plan_for_group_member,
     plan_for_intermediate,
 )
-from services.planning.operations.move_checks import Servers
-from services.planning.plan import Plan
 from tests.support.messages import mentions
 from tests.unit.planning.builders import key, master, replica
 

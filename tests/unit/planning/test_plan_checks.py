@@ -6,7 +6,7 @@ import pytest
 
 from services.model.instance import ThreadState
 from services.model.keys import NO_KEY
-from services.planning.operations.control_subject import ControlPolicy
+from services.planning.control_subject import ControlPolicy
 from services.planning.operations.kinds import plan_operation
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.plan import Plan, Refusal

@@ -11,8 +11,8 @@ from services.model.gtid import GtidSet
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.transactions import TransactionSet
+from services.planning.candidates import Candidate, assess
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.candidates import Candidate, assess
 from services.planning.plan import FailoverPlan, Refusal
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.builders import LOSSLESS, UUIDS, decide, key, master, replica

@@ -18,13 +18,13 @@ from services.model.reported_replica import ReportedReplica
 from services.model.topology.aliases import REBUILDING
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy, promotion_bans
-from services.planning.failover.frozen_cluster import FrozenCluster
-from services.planning.operations.move_checks import Servers
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import Refusal
 from services.planning.rejoin.copy_checks import Catalog, clone_problems
 from services.planning.rejoin.delete_evidence import may_have_lost_relay_log, why_commits_not_blocked
 from services.planning.rejoin.rebuild import RebuildRequest, plan_rebuild
 from services.planning.rejoin.rejoin import RejoinRules
+from services.planning.relocation.move_checks import Servers
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, replica, transactions
 

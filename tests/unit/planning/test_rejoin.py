@@ -14,11 +14,11 @@ from services.model.records.cluster_record import ClusterRecord, Member, MemberS
 from services.model.rejoin_state import rejoin_advice
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.operations.kinds import plan_operation
-from services.planning.operations.move_checks import Servers
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.plan import Plan, Refusal
 from services.planning.rejoin.rejoin import RejoinRules, plan_rejoin
 from services.planning.rejoin.rewind import plan_rewind
+from services.planning.relocation.move_checks import Servers
 from tests.support.messages import mentions
 from tests.unit.planning.builders import LOSSLESS, UUIDS, key, master, replica, shorten_gtids, transactions
 

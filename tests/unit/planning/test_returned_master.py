@@ -9,8 +9,8 @@ import pytest
 
 from services.changes.failover.returned_master import MasterReturnedError, ReturnWatch
 from services.planning.eligibility import PromotionPolicy
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.returned_master import may_stay_master
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master

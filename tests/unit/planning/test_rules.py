@@ -10,8 +10,8 @@ from services.model.keys import NO_KEY
 from services.model.lossless import why_not_lossless
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_freeze, plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
 from services.planning.failover.rehearsal import rehearse
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, SemiSync
 from services.planning.step_kinds import StepKind
 from tests.support.messages import mentions

@@ -15,7 +15,7 @@ from services.model.channel import Channel
 from services.model.instance import Instance, ThreadState
 from services.model.lossless import why_not_lossless
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.planning.failover.candidates import assess
+from services.planning.candidates import assess
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.step_kinds import StepKind

@@ -8,7 +8,7 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_drain
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind
 from tests.unit.planning.builders import (

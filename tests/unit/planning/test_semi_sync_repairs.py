@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from services.model.instance import Instance, ThreadState
+from services.planning.control_subject import ControlPolicy, Subject
 from services.planning.operations.control import plan_control
-from services.planning.operations.control_subject import ControlPolicy, Subject
 from services.planning.plan import Plan
 from services.planning.semi_sync.repair import plan_semi_sync
 from services.planning.step_kinds import StepKind

@@ -10,9 +10,9 @@ from services.model.binlog_gap import missing_from_gap, without_unlogged_history
 from services.model.instance import Instance, ThreadState
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.planning.failover.rehearsal import rehearse
-from services.planning.operations.move_checks import MoveRefusedError
-from services.planning.operations.regrouping import most_advanced_replica
 from services.planning.plan import FailoverPlan
+from services.planning.relocation.move_checks import MoveRefusedError
+from services.planning.relocation.regrouping import most_advanced_replica
 from tests.unit.planning.builders import DEFAULT_POLICY, key, master, plan_of, reasons, refusal_of, replica
 
 UNLOGGED = {"log_replica_updates_enabled": False}

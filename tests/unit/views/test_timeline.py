@@ -19,7 +19,7 @@ from services.model.records.recoveries import (
 )
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_freeze, plan_promotion
-from services.planning.failover.frozen_cluster import FrozenCluster
+from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import Cause, FailoverPlan, RefusalCode
 from services.planning.step_kinds import StepKind
 from services.views.timeline import build_timeline

@@ -1,0 +1,1 @@
+"""The options and filters that a replication channel keeps when it is moved or copied."""

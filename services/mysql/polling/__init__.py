@@ -1,0 +1,1 @@
+"""The queries of one poll, and how their answers become an `Instance`."""

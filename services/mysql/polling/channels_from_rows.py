@@ -1,0 +1,250 @@
+"""Builds replication channels from the rows of SHOW REPLICA STATUS. Performs no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
+from functools import lru_cache
+from typing import Any
+
+from services.model.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
+from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.instance import Instance
+from services.model.instance_fields import with_fields
+from services.model.keys import NO_KEY, shared_key
+from services.model.quoted_statements import without_passwords
+from services.mysql.connection import Row
+from services.mysql.dialect import modern_columns
+from services.mysql.protocol.column_values import flag, strip_newlines, text
+
+__all__ = [
+    "DISK_FULL_STATES",
+    "LOCK_WAIT_STATES",
+    "apply_ciphersuites",
+    "apply_gtid_assignment",
+    "apply_replica_status",
+    "apply_stored_login",
+    "apply_worker_states",
+    "channel_from_row",
+    "default_channel",
+    "format_filter_rules",
+    "may_hide_lock_wait",
+]
+
+_FILTERS = (
+    "Replicate_Do_DB",
+    "Replicate_Ignore_DB",
+    "Replicate_Do_Table",
+    "Replicate_Ignore_Table",
+    "Replicate_Wild_Do_Table",
+    "Replicate_Wild_Ignore_Table",
+    "Replicate_Do_Domain_Ids",  # MariaDB: the position also advances over filtered events
+    "Replicate_Ignore_Domain_Ids",
+    "Replicate_Rewrite_DB",  # reported by MariaDB 10.11 and later
+)
+_TLS_COLUMNS = (
+    "Source_SSL_CA_File",
+    "Source_SSL_CA_Path",
+    "Source_SSL_Cert",
+    "Source_SSL_Cipher",
+    "Source_SSL_Crl",
+    "Source_SSL_Crlpath",
+    "Source_SSL_Key",
+    "Source_SSL_Verify_Server_Cert",
+    "Source_TLS_Version",
+    "Source_public_key_path",
+)
+_THREAD_STATE_COLUMNS = (
+    "Replica_IO_State",
+    "Slave_IO_State",
+    "Replica_SQL_Running_State",
+    "Slave_SQL_Running_State",
+)
+DISK_FULL_STATES = frozenset({"Waiting for disk space", "Waiting for someone to free space"})
+LOCK_WAIT_STATES = frozenset(
+    f"Waiting for {kind} lock"
+    for kind in ("global read", "backup", "commit", "table metadata", "schema metadata", "table level")
+)
+_LAG_SECONDS = 5
+"""A busy replica often lags by less, and its polls must stay cheap."""
+_BLANK = Instance(key=NO_KEY)
+_NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_fields(Channel())}
+"""The values to which the replication fields are reset when a server has no channel."""
+
+
+def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
+    modern = [modern_columns(row) for row in rows]
+    row = _default_row(modern)
+    own_id = instance.server_id if len(rows) == 1 else None
+    channels = tuple(channel_from_row(status, own_id) for status in modern)
+    if row is None:
+        return with_fields(instance, {**_NO_CHANNEL, "channels": channels})
+    channel = next(channel for channel, status in zip(channels, modern, strict=True) if status is row)
+    return with_fields(instance, {"channels": channels, **channel_fields(channel)})
+
+
+def _waits_for_disk_space(row: Row) -> bool:
+    """Return whether a thread is blocked by a full disk. It then has no error, and counts as running."""
+    return not DISK_FULL_STATES.isdisjoint(map(row.get, _THREAD_STATE_COLUMNS))
+
+
+def _lock_wait(states: Iterable[Any]) -> str:
+    return next((state for state in states if state in LOCK_WAIT_STATES), "")
+
+
+def may_hide_lock_wait(lag: object, delay: object) -> bool:
+    """Return whether a MariaDB replica lags enough to read its process list, for its parallel workers."""
+    return not int(str(delay or 0)) and int(str(lag or 0)) >= _LAG_SECONDS
+
+
+def apply_worker_states(instance: Instance, threads: Sequence[Row]) -> Instance:
+    """Return the instance with a parallel worker's lock wait, which the replica status does not show."""
+    states = (row.get("State") for row in threads if row.get("User") == "system user")
+    wait = _lock_wait(states)
+    return with_fields(instance, {"applier_lock_wait": wait}) if wait else instance
+
+
+def _positions(row: Row) -> dict[str, Any]:
+    behind = row.get("Seconds_Behind_Source")
+    return {
+        "read_coordinates": _coordinates(row["Source_Log_File"], row["Read_Source_Log_Pos"]),
+        "exec_coordinates": _coordinates(row["Relay_Source_Log_File"], row["Exec_Source_Log_Pos"]),
+        "relaylog_coordinates": _coordinates(row["Relay_Log_File"], row["Relay_Log_Pos"], is_relay=True),
+        "retrieved_gtid_set": strip_newlines(row.get("Retrieved_Gtid_Set")),
+        "gtid_io_pos": text(row.get("Gtid_IO_Pos")),
+        "seconds_behind_master": None if behind is None else max(0, int(behind)),
+    }
+
+
+def default_channel(rows: Sequence[Row], name: str | None = None) -> Row | None:
+    """Return the status row of the named channel or else the default channel, with MySQL 8.4 column names.
+
+    The default channel is the one that the API reports: the last channel, as in orchestrator. On MariaDB it
+    is the unnamed connection, which is the only one that SHOW REPLICA STATUS lists.
+    """
+    channels = [modern_columns(row) for row in rows]
+    if name is not None:
+        return next((row for row in channels if _channel_name(row) == name), None)
+    return _default_row(channels)
+
+
+def _default_row(channels: list[Row]) -> Row | None:
+    unnamed = [row for row in channels if row.get("Connection_name") == ""]
+    ours = [row for row in channels if not _channel_name(row).startswith(GROUP_CHANNELS)]
+    return unnamed[0] if unnamed else ours[-1] if ours else None
+
+
+def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
+    """Build a channel from a row with MySQL 8.4 column names. Pass ``own_id`` only for a sole channel."""
+    by_server = ("Replicate_Ignore_Server_Ids",) if _ignores_servers(row, own_id) else ()
+    filters = format_filter_rules(row, (*_FILTERS, *by_server))
+    return Channel(
+        name=_channel_name(row),
+        master_key=shared_key(str(row["Source_Host"]), int(row["Source_Port"])),
+        source_host=str(row["Source_Host"]),
+        master_uuid=str(row.get("Source_UUID", "No")),
+        master_server_id=int(row.get("Source_Server_Id") or 0),
+        user=text(row.get("Source_User")),
+        receiver_state=_thread_state(row["Replica_IO_Running"]),
+        applier_state=_thread_state(row["Replica_SQL_Running"]),
+        last_io_error=text(row["Last_IO_Error"]),
+        last_io_errno=int(row["Last_IO_Errno"]),
+        last_sql_error=without_passwords(text(row["Last_SQL_Error"])),
+        last_sql_errno=int(row["Last_SQL_Errno"]),
+        waits_for_disk_space=_waits_for_disk_space(row),
+        applier_lock_wait=_lock_wait(map(row.get, _THREAD_STATE_COLUMNS)),
+        using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",
+        using_mariadb_gtid=str(row.get("Using_Gtid", "No")) != "No",
+        has_replication_filters=bool(filters),
+        replication_filters=filters,
+        sql_delay_seconds=int(row.get("SQL_Delay") or 0),
+        allow_tls=row.get("Source_SSL_Allowed") == "Yes",
+        get_source_public_key=_optional_flag(row, "Get_Source_public_key"),
+        tls=_channel_tls(tuple(map(row.get, _TLS_COLUMNS))),
+        **_positions(row),
+    )
+
+
+@lru_cache(maxsize=256)
+def _channel_tls(values: tuple[Any, ...]) -> ChannelTls:
+    row = {name: value for name, value in zip(_TLS_COLUMNS, values, strict=True) if value is not None}
+    return ChannelTls(
+        ca_file=text(row.get("Source_SSL_CA_File")),
+        ca_path=text(row.get("Source_SSL_CA_Path")),
+        certificate=text(row.get("Source_SSL_Cert")),
+        cipher=text(row.get("Source_SSL_Cipher")),
+        crl_file=text(row.get("Source_SSL_Crl")),
+        crl_path=text(row.get("Source_SSL_Crlpath")),
+        private_key=text(row.get("Source_SSL_Key")),
+        verify_server_certificate=_optional_flag(row, "Source_SSL_Verify_Server_Cert"),
+        tls_version=text(row.get("Source_TLS_Version")),
+        source_public_key_path=text(row.get("Source_public_key_path")),
+    )
+
+
+def apply_ciphersuites(instance: Instance, rows: Sequence[Row]) -> Instance:
+    """Return the instance with its TLS 1.3 ciphersuites, which MySQL omits from the replica status."""
+    suites = {text(row["Channel_Name"]): text(row["Source_TLS_Ciphersuites"]) for row in rows}
+    if not any(suites.values()):
+        return instance
+    return with_fields(
+        instance,
+        {
+            "channels": tuple(
+                replace(channel, tls=replace(channel.tls, tls_ciphersuites=suites.get(channel.name, "")))
+                for channel in instance.channels
+            ),
+            "replication_tls": replace(
+                instance.replication_tls, tls_ciphersuites=suites.get(instance.channel_name, "")
+            ),
+        },
+    )
+
+
+def apply_stored_login(instance: Instance, rows: Sequence[Row]) -> Instance:
+    """Return the instance with the login that its channel stores. The status shows the one that is in use."""
+    row = next((row for row in rows if text(row["Channel_Name"]) == instance.channel_name), None)
+    login = (None, False) if row is None else (text(row["user"]), bool(int(row["has_password"] or 0)))
+    if login == (instance.stored_user, instance.has_stored_password):
+        return instance
+    return with_fields(instance, {"stored_user": login[0], "has_stored_password": login[1]})
+
+
+def apply_gtid_assignment(instance: Instance, names: Collection[str]) -> Instance:
+    """Return the instance with the named channels marked as assigning GTIDs to anonymous transactions."""
+    if not names:
+        return instance
+    channels = tuple(replace(old, numbers_anonymous=old.name in names) for old in instance.channels)
+    return with_fields(instance, {"channels": channels})
+
+
+def _channel_name(row: Row) -> str:
+    return text(row.get("Channel_Name", row.get("Connection_name")))
+
+
+def format_filter_rules(row: Row, columns: Sequence[str]) -> str:
+    """Format the filter rules in the given columns as a string that is independent of the rules' order."""
+    rules = ((name, re.findall(r"\([^)]*\)|[^,]+", text(row[name]))) for name in columns if row.get(name))
+    return "; ".join(f"{name}={','.join(sorted(map(str.strip, values)))}" for name, values in rules)
+
+
+def _ignores_servers(row: Row, own_id: int | None) -> bool:
+    """Return whether the channel ignores other servers' IDs. Ignoring its own ID is normal in a ring."""
+    listed = row.get("Replicate_Ignore_Server_Ids")
+    ignored = set(re.findall(r"\d+", str(listed)) if listed else ())
+    return own_id is not None and bool(ignored - {str(own_id)})
+
+
+def _optional_flag(row: Row, column: str) -> bool | None:
+    return flag(row[column]) if column in row else None
+
+
+def _thread_state(value: Any) -> ThreadState:
+    return {"Yes": ThreadState.RUNNING, "No": ThreadState.STOPPED}.get(str(value), ThreadState.OTHER)
+
+
+def _coordinates(file: Any, position: Any, *, is_relay: bool = False) -> BinlogCoordinates:
+    if not file and not is_relay:
+        return NO_COORDINATES
+    return BinlogCoordinates(str(file or ""), int(position or 0), is_relay)

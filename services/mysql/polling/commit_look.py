@@ -1,0 +1,155 @@
+"""Checks for stuck commits on a master that appears to have stopped writing.
+
+The process list is sampled only while a master commits nothing, or a poll is overdue. A master that is merely
+idle has no committing sessions, and is sampled at increasing intervals.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Iterable
+from dataclasses import replace
+
+from services.model.backoff import Backoff
+from services.model.commit_wait import (
+    WAITING_STATES,
+    CommitWait,
+    StuckCommitDetector,
+    WaitCause,
+    WaitingSession,
+    is_waiting_for_ack,
+)
+from services.model.coordinates import BinlogCoordinates
+from services.model.instance import Instance
+from services.mysql.clients.lock_holders import find_lock_holder
+from services.mysql.connection import Connection, Row
+from services.mysql.dialect import Dialect
+from services.mysql.errors import UNCONVERTIBLE_TEXT, MySQLError, StatementError
+from services.mysql.protocol.column_values import named_values
+
+__all__ = ["CommitSampler", "is_writable_master"]
+
+_PAUSE_SECONDS = (4.0, 60.0)
+_FIRST_PAUSE_SECONDS, _SAMPLE_SECONDS, _LOCKED_SECONDS = 0.001, 0.1, 2.5
+_COUNTERS = (
+    "SHOW GLOBAL STATUS WHERE Variable_name IN "
+    "('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_yes_tx')"
+)
+_DISK_FULL_STATE = "waiting for someone to free space"
+
+
+class CommitSampler:
+    """Samples the process list for one watcher. All timestamps are from the monotonic clock."""
+
+    def __init__(self) -> None:
+        self.found: CommitWait | None = None
+        """The wait that the last sample detected. It is cleared when the server writes again."""
+        self.looked_at = 0.0  # time of the last successful sample
+        self.is_disk_full = False
+        """Whether a thread of a replica has waited for disk space since its last successful poll."""
+        self._has_queue = False  # whether other commits were queued behind one that waited for a replica
+        self._watch = StuckCommitDetector()
+        self._last_position: BinlogCoordinates | None = None
+        self._last_executed = ""
+        self._not_before = 0.0
+        self._backoff = Backoff(*_PAUSE_SECONDS)
+
+    def is_stuck_for(self, seconds: float) -> bool:
+        return self.found is not None and self.found.seconds >= seconds
+
+    def is_due(self, position: BinlogCoordinates | None, now: float, executed: str = "") -> bool:
+        """Note a poll, and return whether a sample must follow. Only a writable master has a ``position``.
+
+        MySQL keeps logging new commits while earlier ones wait, so its ``executed`` GTIDs decide, if any.
+        """
+        has_moved = position is None or position != self._last_position
+        has_committed = executed != self._last_executed if executed and position is not None else has_moved
+        self._last_position, self._last_executed = position, executed
+        if has_moved or has_committed:
+            self._not_before = now
+            self._backoff.reset()
+        if has_committed:
+            self.found = None
+        return not has_committed and now >= self._not_before
+
+    async def after_poll(
+        self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float
+    ) -> None:
+        """Take a sample if one is due and the master has written nothing since the previous poll."""
+        now, self.is_disk_full = time.monotonic(), False
+        executed = polled.executed_gtid_set if polled.gtid_mode == "ON" else ""
+        if self.is_due(polled.self_coordinates if is_writable_master(polled) else None, now, executed):
+            await self.take_sample(connection, dialect, timeout=timeout)
+            if self.found is None:
+                self._not_before = now + self._backoff.next()
+
+    async def is_log_locked(self, connection: Connection, dialect: Dialect, *, timeout: float) -> bool:
+        """Return whether a MariaDB poll would hang: the commits behind a waiting one lock the binary log.
+
+        The session of such a poll would survive a disconnect and a KILL. Raises LostError.
+        """
+        began, first, pauses = time.monotonic(), None, Backoff(_FIRST_PAUSE_SECONDS, _SAMPLE_SECONDS)
+        with contextlib.suppress(StatementError):
+            while (waited := time.monotonic() - began) < _LOCKED_SECONDS:
+                counters = named_values((await connection.query(_COUNTERS, timeout=timeout))[0])
+                acknowledged = counters.get("rpl_semi_sync_master_yes_tx")
+                first = first or acknowledged
+                if not int(counters.get("rpl_semi_sync_master_wait_sessions", 0)) or acknowledged != first:
+                    return False
+                if waited > _SAMPLE_SECONDS:  # a busy master always has a commit that waits
+                    await self.take_sample(connection, dialect, timeout=timeout)
+                    if not self._has_queue or is_waiting_for_ack(self.found):
+                        return self._has_queue
+                await asyncio.sleep(pauses.next())
+        return False
+
+    async def check_disk(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
+        with contextlib.suppress(MySQLError):
+            (sessions,) = await _read_sessions(connection, dialect, [_DISK_FULL_STATE], timeout=timeout)
+            self.is_disk_full = any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions)
+
+    async def take_sample(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
+        """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""
+        sql = f"SELECT {dialect.executed} AS executed"
+        with contextlib.suppress(MySQLError):
+            executed, sessions = await _read_sessions(
+                connection, dialect, WAITING_STATES, sql, timeout=timeout
+            )
+            now = self.looked_at = time.monotonic()
+            waiting = {
+                int(row["Id"]): WaitingSession(cause, int(row["Time"] or 0))
+                for row in sessions
+                if (cause := WAITING_STATES.get(str(row["State"]).lower())) is not None
+            }
+            causes = {wait.cause for wait in waiting.values()}
+            self._has_queue = causes >= {WaitCause.ACKNOWLEDGEMENT, WaitCause.SERVER}
+            self.found = self._watch.seen(waiting, str(executed[0]["executed"] or ""), now)
+            if self.found is None or not self.found.seconds:
+                return
+            if dialect.mariadb:
+                self.found = replace(self.found, executed=str(executed[0]["executed"] or ""))
+            if any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions):
+                self.found = replace(self.found, is_disk_full=True)
+            elif self.found.cause is WaitCause.READ_LOCK:
+                self.found = replace(self.found, holder=await find_lock_holder(connection, timeout=timeout))
+
+
+async def _read_sessions(
+    connection: Connection, dialect: Dialect, states: Iterable[str], *first: str, timeout: float
+) -> list[list[Row]]:
+    """Return the rows of the ``first`` statements, and then at least the sessions in these states."""
+    try:
+        return await connection.query("; ".join((*first, dialect.sessions_query(states))), timeout=timeout)
+    except StatementError as error:
+        if error.errno != UNCONVERTIBLE_TEXT:
+            raise
+        return await connection.query("; ".join((*first, "SHOW PROCESSLIST")), timeout=timeout)
+
+
+def is_writable_master(instance: Instance) -> bool:
+    """Return whether the server is writable and has replicas or source-side semi-sync enabled."""
+    if instance.group_state not in ("", "OFFLINE"):
+        return False  # the idle applier of a replication group shows as waiting in COMMIT
+    return (bool(instance.replicas) or instance.semi_sync_master_enabled) and not instance.read_only

@@ -1,0 +1,1 @@
+"""Decides when a server is polled and pinged, and notices at once that it fails."""
