@@ -4,25 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-__all__ = [
-    "GATEWAY",
-    "GATEWAY_LOCK",
-    "LEADER",
-    "LEADER_LOCK",
-    "LEASE_GROUP",
-    "LOCKS",
-    "NAMESPACE",
-    "TOPOLOGY",
-    "TOPOLOGY_LOCK",
-    "gateway_name",
-    "gateway_options",
-    "head_options",
-    "is_gateway",
-    "is_probe",
-    "pinned_to",
-    "probe_options",
-]
-
 NAMESPACE = "orchestray"
 TOPOLOGY = "topology"
 LEADER = "leader"

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from actors.topology.topology_actor import TopologyActor
     from services.changes.cluster_view import ClusterView
 
-__all__ = ["GatewayClient", "LeaderClient", "ProbeClient", "TopologyClient"]
 
 _SERVERS_PER_SECOND = 500
 

@@ -12,8 +12,6 @@ from services.host.times import utc_now
 from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError
 
-__all__ = ["EVENTS_KEPT", "EventQueue", "EventRecord"]
-
 EventRecord = tuple[str, str, str, InstanceKey, str, str]
 """An event: its time (UTC), kind and message, and the server, cluster and recovery that it concerns."""
 

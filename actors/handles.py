@@ -30,20 +30,6 @@ from actors.actor_names import LEASE_GROUP, NAMESPACE, pinned_to
 from services.host.timeouts import MINIMUM_CALL_SECONDS, wait_for
 from services.model.request_errors import NodeError, RequestUnconfirmedError, UnavailableError
 
-__all__ = [
-    "ActorClient",
-    "ActorTimeoutError",
-    "RemoteMethodFactory",
-    "best_effort",
-    "call_ray",
-    "create",
-    "import_error_on",
-    "in_lease_group",
-    "kill_actor",
-    "kill_actor_and_wait",
-    "list_actor_names",
-]
-
 _GCS_SECONDS = 5.0  # timeout for looking up, creating or killing an actor
 _IMPORT_SECONDS = 60.0
 _THREADS = ThreadPoolExecutor(max_workers=8, thread_name_prefix="ask-ray")

@@ -12,8 +12,6 @@ from services.host.clock import boot_id, boottime
 from services.leadership.raft.status import MemberStatus
 from services.store.nodes import NodeRow
 
-__all__ = ["Clock", "Lead", "LeaderClock", "read_local_clock"]
-
 Clock = tuple[str, float]
 """A clock reading: the host's boot id and the number of seconds since that boot."""
 

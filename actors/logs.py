@@ -13,8 +13,6 @@ import time
 import structlog
 from structlog.typing import EventDict
 
-__all__ = ["RepeatFilter", "configure_logging"]
-
 _TRACKED_LINES_MAX = 200
 _PERIOD_SECONDS = 60.0
 _DURATION = re.compile(r"\d+(?:\.\d+)?(?= ?m?s\b)")

@@ -35,8 +35,6 @@ from services.host.processor_time import LoadAwareDeadline
 from services.model.request_errors import NodeError, UnavailableError
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 
-__all__ = ["ActorState", "NodeNotReadyError", "connect", "down", "reload", "status", "up"]
-
 T = TypeVar("T")
 
 _SINGLETONS = (TOPOLOGY, LEADER, GATEWAY)

@@ -9,8 +9,6 @@ from __future__ import annotations
 import pickle
 from typing import Any, Generic, TypeVar, cast
 
-__all__ = ["Packed", "packed"]
-
 T = TypeVar("T")
 
 

@@ -10,8 +10,6 @@ from actors.actor_names import LOCKS
 from services.host.process_lock import read_lock_holder
 from services.host.processor_time import LoadAwareDeadline
 
-__all__ = ["await_predecessor"]
-
 _EXIT_SECONDS = 10.0
 _POLL_SECONDS = 0.05
 

@@ -38,8 +38,6 @@ from services.mysql.protocol.last_addresses import LastAddress
 from services.mysql.watching.pacer import Pacer
 from services.mysql.watching.watcher import DEAD_AT_ONCE, Watcher, WatchPolicy
 
-__all__ = ["Assignment", "Place", "Probe", "Sender"]
-
 _RETRY_SECONDS = 0.1
 _URGENT_SECONDS = 5.0
 _BATCH_SECONDS = 0.1

@@ -22,7 +22,6 @@ from services.model.keys import InstanceKey
 if TYPE_CHECKING:
     from ray.util.metrics import Gauge
 
-__all__ = ["PUBLISHED_SECONDS", "ProbeMetrics", "metrics_enabled"]
 
 PUBLISHED_SECONDS = 10.0
 """The publishing interval, which matches Ray's default reporting interval."""

@@ -15,8 +15,6 @@ from zlib import crc32
 
 from services.model.keys import InstanceKey
 
-__all__ = ["ProbeCapacity"]
-
 _DEDICATED_PER_CPU = 4
 _NODE_MEMORY_MIB = 350
 _PROBE_MEMORY_MIB = 40

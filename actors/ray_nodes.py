@@ -19,17 +19,6 @@ from actors.processes.launch import RAYLET_VARIABLE
 from services.host.limits import memory_limit_bytes, processor_limit
 from services.host.signals import signal_if
 
-__all__ = [
-    "RayNode",
-    "host_probe_capacity",
-    "kill_abandoned_raylet",
-    "least_loaded_node",
-    "live_nodes",
-    "own_node_id",
-    "probes_to_move",
-    "ray_nodes",
-]
-
 _HEAD = "node:__internal_head__"
 Listed = Mapping[str, Any]
 

@@ -16,8 +16,6 @@ from actors.processes import dashboard, launch
 from actors.processes.launch import WORKER_VARIABLE
 from actors.ray_versions import CHANGED, has_known_internals, replace_private, untested_ray_warning
 
-__all__ = ["guard", "lighten"]
-
 _NICENESS = 10
 _AGENT_OPTION = "--runtime_env_agent_command="
 

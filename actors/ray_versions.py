@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from importlib.metadata import version
 
-__all__ = ["CHANGED", "has_known_internals", "replace_private", "untested_ray_warning"]
-
 CHANGED = "a private interface of Ray has changed"
 _KNOWN = ("2.60.", "2.61.")
 

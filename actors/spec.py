@@ -31,8 +31,6 @@ from services.config.credentials import Credentials, read_credentials
 from services.config.ownership import refuse_foreign_file
 from services.host.clock import boot_id
 
-__all__ = ["Configuration", "NodeSpec"]
-
 _FOLDER = "configuration"
 _SOURCES = "sources"
 _DERIVED_DEFAULTS = "found"  # defaults that were derived at load time for keys that the files do not set

@@ -24,8 +24,6 @@ from services.model.keys import NO_KEY
 from services.model.records.recoveries import ReportEvent
 from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 
-__all__ = ["ORPHAN_SECONDS", "ActivityTracker", "LockHolder", "StartupTracker", "supervise_actor"]
-
 _START_SECONDS = 30.0
 _ACTIVITY_SECONDS = 1.2
 """Slightly longer than the gap between two calls that are made once a second."""

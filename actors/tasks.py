@@ -15,8 +15,6 @@ import structlog
 
 from services.host.tasks import TaskSet
 
-__all__ = ["Periodic", "StartFailure", "retry_until_started", "tune_interpreter"]
-
 _log = structlog.get_logger(__name__)
 _RESTART_SECONDS = 0.5
 _SWITCH_SECONDS = 0.0005

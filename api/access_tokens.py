@@ -15,17 +15,6 @@ from services.config import Secret
 from services.store.attribute_records import TOKEN_REVOCATIONS
 from services.store.store import Store
 
-__all__ = [
-    "COOKIE",
-    "OWNER_BYTES_MAX",
-    "Token",
-    "cookie_for",
-    "is_revoked",
-    "new_token",
-    "parse_cookie_token",
-    "parse_public_token",
-]
-
 COOKIE = "access-token"
 OWNER_BYTES_MAX = 128
 _PUBLIC = re.compile(r"(((?:[0-9a-f]{2})+)\.([0-9]{1,12})\.([0-9a-f]{32}))\.([0-9a-f]{64})")

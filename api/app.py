@@ -71,8 +71,6 @@ from services.planning.plan import PLAN_CHANGED
 from services.registrations.durations import InvalidDurationError
 from services.store.errors import StoreError
 
-__all__ = ["create_app"]
-
 _log = structlog.get_logger(__name__)
 
 _STATUS_PATH = "/api/status"

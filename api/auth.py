@@ -40,8 +40,6 @@ from services.model.request_errors import NodeError
 from services.node.interface import Node
 from services.store.errors import StoreError
 
-__all__ = ["AuthenticationMiddleware", "Caller", "authenticate", "why_change_denied", "why_read_only"]
-
 _ENABLE_AUTH_HINT = (
     'set AuthenticationMethod to "basic", with HTTPAuthUser and HTTPAuthPassword, to allow remote changes; '
     "callers on 127.0.0.1 are allowed"

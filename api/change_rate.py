@@ -5,8 +5,6 @@ from __future__ import annotations
 import time
 from collections import OrderedDict
 
-__all__ = ["ChangeRateLimiter"]
-
 _CALLERS_MAX = 1000
 
 

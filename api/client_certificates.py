@@ -9,8 +9,6 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from services.node.interface import Node
 
-__all__ = ["ClientCertificateMiddleware"]
-
 
 class ClientCertificateMiddleware:
     """Rejects callers that have no certificate signed by the CA, or whose OU is not in ``SSLValidOUs``.

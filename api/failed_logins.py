@@ -9,8 +9,6 @@ from services.host.times import utc_now
 from services.model.plurals import pluralize
 from services.node.events import EventLog
 
-__all__ = ["FailedLogins"]
-
 _LOG_SECONDS = 10.0
 
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import quote, urlencode
 
-__all__ = ["RECOVERY_BY_ID", "redirect_target"]
-
 RECOVERY_BY_ID = "recovery-id/"
 """Marks a redirect target that ends in a recovery id, which must be converted to the recovery's UID."""
 _Segments = Sequence[str]

@@ -48,15 +48,6 @@ from services.model.request_errors import NodeError, NotLeaderError, RefusedErro
 from services.node.interface import Node
 from services.node.status import LeaderInfo
 
-__all__ = [
-    "ForwardedRequestMiddleware",
-    "ask_leader_to_resign",
-    "forward_change",
-    "is_leader_reachable",
-    "read_body",
-    "wait_for_leadership",
-]
-
 _CHECK_SECONDS = 0.8
 """The timeout for ``routed-leader-check``. Clients wait only one second for the response."""
 ELECTION_SECONDS = 5.0

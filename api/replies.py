@@ -20,22 +20,6 @@ from starlette.types import Receive, Scope, Send
 
 from api.wire.codecs import dumps
 
-__all__ = [
-    "GZIP_FROM_BYTES",
-    "GZIP_LEVEL",
-    "Body",
-    "JsonText",
-    "SnapshotCache",
-    "cached",
-    "envelope",
-    "envelope_json",
-    "json_reply",
-    "json_text",
-    "mysql_timestamp_format",
-    "not_found",
-    "plain",
-]
-
 GZIP_FROM_BYTES = 1
 """The minimum size for gzip. As in orchestrator, every response is compressed if the client accepts it."""
 GZIP_LEVEL = 1

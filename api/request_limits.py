@@ -8,8 +8,6 @@ from starlette.types import Scope
 from api.replies import json_reply
 from services.model.request_errors import MAX_HEAD_BYTES, UnavailableError
 
-__all__ = ["MAX_BODY_BYTES", "BodyTooLargeError", "refuse_oversized"]
-
 MAX_BODY_BYTES = 1024 * 1024
 
 

@@ -30,8 +30,6 @@ from services.store.recoveries import RecoveryFilter
 from services.views.overview import Overview, OverviewCache
 from services.views.recoveries import load_timeline
 
-__all__ = ["Broadcast"]
-
 READERS_MAX = 200
 _PENDING_EVENTS_MAX = 200
 _PAUSE_SECONDS = 0.2

@@ -10,8 +10,6 @@ from pathlib import Path
 from starlette.datastructures import Headers
 from starlette.responses import Response
 
-__all__ = ["POLICY", "WebFiles"]
-
 _FOLDER = Path(__file__).with_name("web")
 _TYPES = {
     ".html": "text/html; charset=utf-8",

@@ -13,8 +13,6 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 
-__all__ = ["CLUSTERS", "SETTINGS", "NamedTopology", "address", "cause_problems", "wait_until"]
-
 _PORT = 3306
 
 

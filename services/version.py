@@ -6,8 +6,6 @@ import contextlib
 import hashlib
 from pathlib import Path
 
-__all__ = ["RELEASE", "VERSION", "build_id"]
-
 RELEASE = "0.5.0"
 """The release number, which must match pyproject.toml."""
 

@@ -44,8 +44,6 @@ from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["ApiNode"]
-
 T = TypeVar("T")
 
 _SECRET_SECONDS = 5.0  # how long the forwarding secret is cached

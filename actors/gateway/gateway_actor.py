@@ -50,8 +50,6 @@ from services.node.haproxy_agent import HAProxyAgent
 from services.store.backend import backend_of
 from services.store.store import Store
 
-__all__ = ["Gateway"]
-
 APPLICATION = "api.app:create_app"
 """The application factory, which takes a `Node`. It is loaded by name, so actors need not import the API."""
 

@@ -23,8 +23,6 @@ from services.host.ports import unmapped
 from services.host.tls_files import current_context, file_stamp
 from services.model.request_errors import MAX_HEAD_BYTES
 
-__all__ = ["enable_certificate_reload", "listener_options"]
-
 _WAIT_SECONDS = 10.0
 _READ_SECONDS = 30
 _CONNECTIONS_MAX = 2000

@@ -19,8 +19,6 @@ from services.store.backend import backend_of
 from services.store.nodes import NodeRow
 from services.version import VERSION
 
-__all__ = ["STALE_SECONDS", "StatusTracker"]
-
 STALE_SECONDS = 10.0  # the node is unhealthy after this long without an update
 _LEAD_SECONDS = 3.0  # the Leader reports at least once a second
 _NO_LEADER_SECONDS = 5.0  # longer than a lease or raft election takes

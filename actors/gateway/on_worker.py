@@ -21,15 +21,6 @@ from services.model.request_errors import NodeError
 from services.store.errors import StoreUnavailableError
 from services.store.store import Store
 
-__all__ = [
-    "copy_listener_files",
-    "follow_leader",
-    "head_store_proxy",
-    "listen_endpoint",
-    "refusing_when_stale",
-    "with_listener_files",
-]
-
 _CLOCK_SECONDS = 1.0
 _STALE_SECONDS = 3.0  # Topology pushes about once a second
 _SELF_REPORTS = ("leader-check", "health", "status")

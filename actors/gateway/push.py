@@ -16,8 +16,6 @@ from services.model.topology.tree import Topology
 from services.monitoring.measuring.samples import Samples
 from services.monitoring.transport.topology_difference import TopologyDifference, apply_difference
 
-__all__ = ["GatewayState", "Push", "apply_push"]
-
 _Findings = Mapping[str, tuple[ReplicationAnalysis, ...]]
 """Findings keyed by cluster name."""
 

@@ -21,8 +21,6 @@ from services.model.request_errors import UnavailableError
 from services.mysql.session import LeaderLease
 from services.node.other_leaders import SecondLeaderDetector
 
-__all__ = ["ElectionEvents", "ElectionLoop"]
-
 _REPORT_SECONDS = 2.0
 _ACQUIRE_SECONDS = 1.5
 _MIN_PROBLEM_SECONDS = 2.0

@@ -24,8 +24,6 @@ from services.store.nodes import NodeRow
 from services.store.store import Store
 from services.version import VERSION
 
-__all__ = ["create_heartbeat", "create_member_views", "join_election"]
-
 
 async def join_election(
     spec: NodeSpec, settings: Settings, store: Store, callbacks: RaftCallbacks

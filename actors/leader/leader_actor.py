@@ -49,8 +49,6 @@ from services.registrations.request import Request, RequestContext
 from services.store.errors import StoreError, StoreTimeoutError
 from services.store.recoveries import RecoveryFilter
 
-__all__ = ["LeaderActor", "translate_store_errors"]
-
 T = TypeVar("T")
 
 _ATTEMPTS = 3

@@ -12,8 +12,6 @@ from actors.tasks import Periodic
 from services.host.clock import boottime
 from services.model.request_errors import NodeError
 
-__all__ = ["LeaderLinks"]
-
 _FOLLOWER_SECONDS = 5.0
 
 

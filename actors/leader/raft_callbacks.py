@@ -19,8 +19,6 @@ from services.node.discovered_servers import DISCOVERED_QUERY, decode_discovered
 from services.policies.polling import login
 from services.recovery.silent_master.own_view import handle_quorum_query
 
-__all__ = ["RaftCallbacks"]
-
 _REPLY_SECONDS = 2.0
 _BATCH_SECONDS = 0.05
 _TOPOLOGY_PARTS = frozenset({"clusters", "instances", "registrations"})

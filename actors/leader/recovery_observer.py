@@ -11,8 +11,6 @@ from services.config import Settings
 from services.model.keys import InstanceKey
 from services.model.writer_change import WriterChange
 
-__all__ = ["RecoveryObserver"]
-
 
 class RecoveryObserver:
     """The coordinator's `Observer`.

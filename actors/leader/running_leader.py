@@ -42,8 +42,6 @@ from services.store.errors import StoreError, StoreUnavailableError
 from services.store.store import Store
 from services.store.warm_up import warm_up
 
-__all__ = ["RunningLeader"]
-
 _FAILOVER_PACKAGES = (
     "services.changes",
     "services.model",

@@ -24,8 +24,6 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-__all__ = ["PROCESS_NAME", "become_orphan", "serve"]
-
 PROCESS_NAME = "orchestray-fork"
 """The name of the server under ``orchestray serve``, and of each child until Ray renames it."""
 _PRELOADED = (

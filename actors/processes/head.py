@@ -25,8 +25,6 @@ from actors.processes import unused_agent, wait
 from actors.processes.launch import SOCKET_VARIABLE
 from actors.ray_versions import replace_private
 
-__all__ = ["Options", "command", "plain_command"]
-
 _OBJECT_STORE_BYTES = 80_000_000
 _PROCESSORS = 2
 

@@ -17,8 +17,6 @@ import os
 import socket
 import sys
 
-__all__ = ["RAYLET_VARIABLE", "SOCKET_VARIABLE", "WORKER_VARIABLE", "main", "send"]
-
 WORKER_VARIABLE = "ORCHESTRAY_RAY_WORKER"
 """The variable that holds the path of Ray's default worker script. `actors.ray_start` sets it."""
 SOCKET_VARIABLE = "ORCHESTRAY_FORKS"

@@ -11,8 +11,6 @@ import sys
 from collections.abc import Iterable
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 
-__all__ = ["own_pages_of"]
-
 
 def own_pages_of(packages: tuple[str, ...]) -> None:
     """Touch the functions, classes and constants of the loaded modules in these packages."""

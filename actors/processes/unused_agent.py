@@ -11,8 +11,6 @@ import os
 import sys
 import time
 
-__all__ = ["main"]
-
 _PORTS = (
     "dashboard_agent_listen_port",
     "metrics_agent_port",

@@ -8,8 +8,6 @@ from __future__ import annotations
 import os
 import sys
 
-__all__ = ["PREFIX", "describe_exit", "main"]
-
 PREFIX = "Ray's "
 """The start of the line that says which process has exited."""
 

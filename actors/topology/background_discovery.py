@@ -13,8 +13,6 @@ from typing import Any
 from services.model.keys import InstanceKey
 from services.model.request_errors import NodeError, UnavailableError
 
-__all__ = ["BackgroundDiscovery"]
-
 AT_ONCE = 32
 WAITING_MAX = 10_000
 

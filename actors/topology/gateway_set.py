@@ -29,8 +29,6 @@ from actors.topology.pushes import PushBuilder, State
 from services.model.request_errors import NodeError
 from services.monitoring.measuring.samples import Samples
 
-__all__ = ["GatewaySet"]
-
 _BATCH_SECONDS = 0.25  # changes are collected for this long before they are pushed
 _RETRY_SECONDS = 0.2
 _PING_SECONDS = 2.0

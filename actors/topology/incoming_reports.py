@@ -12,8 +12,6 @@ from services.model.poll_reports import FullReport
 from services.monitoring.transport.report_delays import ReportDelays, with_delay
 from services.monitoring.transport.report_exchange import Sent
 
-__all__ = ["IncomingReports"]
-
 _DELTAS_PER_TURN = 64
 _DELTAS_PER_FULL_REPORT = 8
 """A full report costs about as much as this many deltas."""

@@ -44,8 +44,6 @@ from services.policies.polling import login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
 from services.store.errors import StoreError
 
-__all__ = ["KnownServers"]
-
 _GATHER_SECONDS = 0.05
 """The maximum time that an analysis waits for polls of an unreachable server's neighbours."""
 _log = structlog.get_logger(__name__)

@@ -15,8 +15,6 @@ from services.model.request_errors import NodeError
 from services.model.topology.tree import Topology
 from services.policies.integrations import publishes_masters, routes_reads
 
-__all__ = ["MasterReports"]
-
 
 class MasterReports:
     """Sends the masters to the Leader. If they are unchanged, sends only a version, to detect a restart."""

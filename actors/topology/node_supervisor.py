@@ -19,8 +19,6 @@ from services.config import Settings
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import ReportEvent
 
-__all__ = ["NodeSupervisor"]
-
 _RELOAD_SECONDS = 1.0  # maximum delay before the Leader is asked to adopt a new configuration
 
 

@@ -28,8 +28,6 @@ from services.mysql.watching.watcher import WatchPolicy
 from services.node.health_warnings import unpolled_keys, unpolled_servers
 from services.policies.polling import login, watch_policy
 
-__all__ = ["Polling"]
-
 _COLLECT_SECONDS = 0.25
 _COLLECT_SECONDS_PER_SERVER = 1e-4
 """About thirty times what `Polling.arrange` takes for each server."""

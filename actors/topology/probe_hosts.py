@@ -7,8 +7,6 @@ from collections.abc import Callable
 
 from actors.ray_nodes import RayNode, least_loaded_node, probes_to_move
 
-__all__ = ["ProbeHosts"]
-
 _MOVE_BATCH_SIZE = 4
 _STABLE_SECONDS = 5.0  # a Ray node with less uptime may be in a restart loop
 _LOST_NODE_GRACE_SECONDS = 600.0

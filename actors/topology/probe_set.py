@@ -36,8 +36,6 @@ from services.model.request_errors import NodeError
 from services.monitoring.transport.fallback_polls import FallbackPolls
 from services.monitoring.transport.report_exchange import Sent
 
-__all__ = ["ProbeSet"]
-
 _FALLBACK = "probe-fallback:head"
 _HANDOVER_SECONDS = 30.0
 _log = structlog.get_logger(__name__)

@@ -17,8 +17,6 @@ from services.model.topology.tree import Topology
 from services.monitoring.measuring.samples import Samples
 from services.monitoring.transport.topology_difference import difference
 
-__all__ = ["PushBuilder", "State"]
-
 _SENT_STATES_MAX = 8
 
 

@@ -55,8 +55,6 @@ from services.store.backend import backend_of
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
 
-__all__ = ["RunningTopology"]
-
 _log = structlog.get_logger(__name__)
 
 

@@ -17,8 +17,6 @@ from services.mysql.polling.poll import PartialPollError, PolledServer
 from services.mysql.protocol.server_identity import ReportedNameVerifier
 from services.policies.polling import login, watch_policy
 
-__all__ = ["check_once", "locate_errant"]
-
 
 async def check_once(key: InstanceKey, settings: Settings) -> Observation:
     """Poll a server once on a new connection. Server errors are returned in the observation."""

@@ -14,8 +14,6 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.request_errors import NodeError
 from services.model.topology.tree import Topology
 
-__all__ = ["StandbyReplicas"]
-
 _CONNECTIONS_MAX = 500
 
 

@@ -33,8 +33,6 @@ from services.node.cluster_views import view_of
 from services.planning.setup.model import ServerSetup
 from services.store.errors import StoreError
 
-__all__ = ["TopologyActor"]
-
 _REPORT_SECONDS = 0.5  # time for a poll result to reach this actor
 
 

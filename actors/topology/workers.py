@@ -15,8 +15,6 @@ from actors.handles import import_error_on, list_actor_names
 from actors.ray_nodes import RayNode
 from services.model.request_errors import NodeError
 
-__all__ = ["Workers"]
-
 _HEARTBEAT_SECONDS = 0.25
 _DISTRUST_SECONDS = 5.0
 """Reports that were delayed by a hang or a partition arrive within this time after it."""

@@ -16,8 +16,6 @@ from services.store.backend import backend_of
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["cookie_header", "run"]
-
 
 def run(words: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(

@@ -29,8 +29,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster, Topology, TreePolicy, derive, suggested_alias
 
-__all__ = ["AnalyzeError", "analyze_text", "run"]
-
 MAX_FILE_BYTES = 512 * 1024 * 1024
 """The size limit of the input, about 100,000 instances. A larger file is rejected to save memory."""
 

@@ -23,8 +23,6 @@ from services.model.plurals import pluralize
 from services.node.disaster_recovery import back_up, recover_raft, restore
 from services.store.errors import StoreError
 
-__all__ = ["run"]
-
 _DESCRIPTIONS = {
     "backup": "Back up the store to a file. The node may be running or stopped.",
     "restore": "Restore the store from a backup. Stop all nodes first. With raft, restore on one node only.",

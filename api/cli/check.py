@@ -14,8 +14,6 @@ from services.model.escaping import one_line
 from services.planning.setup.model import Action
 from services.views.words import pluralize
 
-__all__ = ["run", "step_lines"]
-
 _SQL_ACTIONS = (Action.SQL, Action.AWAIT_VALUE, Action.AWAIT_REPLICATION)
 
 

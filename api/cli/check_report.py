@@ -43,8 +43,6 @@ from services.recovery.failover.outlook import (
 )
 from services.views.readiness import ReadinessIssue, readiness_issues, readiness_notes
 
-__all__ = ["build_report", "cluster_reports", "step_to_wire", "survey_all"]
-
 _READ_SECONDS = 5.0
 _NO_SEEDS = 'no servers to check: set "DiscoverySeeds": ["db1:3306"], or pass a server on the command line'
 

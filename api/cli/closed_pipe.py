@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import sys
 
-__all__ = ["discard_output"]
-
 
 def discard_output() -> None:
     """Replace standard output, so that the flush at exit does not fail again."""

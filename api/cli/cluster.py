@@ -15,8 +15,6 @@ from pathlib import Path
 from services.config import ConfigurationError
 from services.model.request_errors import NodeError
 
-__all__ = ["run"]
-
 _CONNECT_SECONDS = 10.0
 _READY_AFTER_RESTART_SECONDS = 150.0
 """Allows for a Ray head restarting on a busy host. If ``up`` times out, systemd restarts the head again."""

@@ -15,8 +15,6 @@ from api.cli.client.http import Api, mask_credentials, parse_endpoint
 from api.cli.client.options import ClientError
 from services.model.escaping import one_line
 
-__all__ = ["differences", "run"]
-
 Instance = Mapping[str, Any]
 
 _LOST = "lost-in-recovery"  # only the tool that ran the failover sets this downtime

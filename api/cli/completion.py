@@ -12,8 +12,6 @@ from api.cli.client.options import OPTION_HELP
 from api.cli.main import SUBCOMMANDS
 from api.cli.template import TEMPLATES
 
-__all__ = ["run"]
-
 _SCRIPT = """\
 _orchestray() {{
     local word=${{COMP_WORDS[COMP_CWORD]}} choices=

@@ -13,8 +13,6 @@ from api.cli.own_node import LocalNodeClient
 from services.config import Settings
 from services.model.keys import InstanceKey
 
-__all__ = ["DemoSummary"]
-
 _QUIET_SECONDS = 1.5
 _LOSSLESS_SECONDS = 20.0
 _REPLY_SECONDS = 2.0

@@ -9,8 +9,6 @@ import signal
 import time
 from pathlib import Path
 
-__all__ = ["adopt_orphans", "kill_descendants", "reap_children"]
-
 _PR_SET_CHILD_SUBREAPER = 36
 
 

@@ -11,8 +11,6 @@ from urllib.parse import quote
 
 from api.cli.client.main import run as run_client
 
-__all__ = ["run"]
-
 _SUBJECTS = {
     "rehearse": ("CLUSTER", "-a", "v2/clusters/{}/rehearsal"),
     "explain": ("[UID]", "--uid", "v2/recoveries/{}"),

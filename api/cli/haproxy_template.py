@@ -17,8 +17,6 @@ from services.integrations.proxies.login_check import why_check_fails
 from services.model.keys import InstanceKey
 from services.planning.setup.proxy_account import CHECK_USER, uses_sha2_check
 
-__all__ = ["read_addresses"]
-
 _PORTS_PER_CLUSTER = 10
 _PARALLEL_LOGINS = 16
 _LOOPBACK = ("127.0.0.1", "::1", "localhost")

@@ -14,8 +14,6 @@ from pathlib import Path
 from api.cli.own_node import LocalNodeClient
 from services.config import ConfigurationError, load
 
-__all__ = ["record_config_sources", "run"]
-
 _SOURCES_FILE = "ORCHESTRAY_SOURCES_FILE"
 """The container image sets this variable, because its health check cannot see the node's command line."""
 _TIMEOUT_SECONDS = 2.0

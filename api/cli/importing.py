@@ -22,8 +22,6 @@ from services.store.orchestrator_import import import_report
 from services.store.orchestrator_rows import Tables, convert_tables
 from services.store.orchestrator_tables import OrchestratorData, read_backend
 
-__all__ = ["run"]
-
 _BATCH_CHARACTERS = 30_000
 """The size of a batch, small enough to fit into one raft command once the rows are converted."""
 _SQLITE_HEADER = b"SQLite format 3\0"

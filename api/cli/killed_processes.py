@@ -23,8 +23,6 @@ from services.host.process_lock import read_lock_holder
 from services.host.processor_time import LoadAwareDeadline
 from services.model.plurals import pluralize
 
-__all__ = ["KilledProcesses"]
-
 _REPORT_SECONDS = 10.0
 _REPLACE_SECONDS = 30.0
 """Ray replaces an actor within a second, but waits ten minutes if the new worker dies while it starts."""

@@ -6,8 +6,6 @@ import importlib
 import sys
 from collections.abc import Sequence
 
-__all__ = ["SUBCOMMANDS", "main"]
-
 _OVERVIEW = """\
 orchestray: high availability for MySQL and MariaDB replication
 

@@ -18,8 +18,6 @@ from pathlib import Path
 from actors.processes.launch import send
 from services.host.dying_child import with_parent_death_signal
 
-__all__ = ["PACKAGE_ROOT", "Command", "ForkedCommand", "SubprocessCommand"]
-
 _CONNECT_SECONDS = 5.0
 _MODULE = "api.cli.main"
 _LAUNCH_SCRIPT = "import sys; sys.path[0] = sys.argv.pop(1); from api.cli.main import main; sys.exit(main())"

@@ -19,8 +19,6 @@ from typing import Any
 from api.cli.client.commands import COMMANDS
 from services.version import VERSION
 
-__all__ = ["run"]
-
 _USAGE = """\
 usage: orchestrator [-config FILE] http            run a node, like `orchestray serve`
        orchestrator [-config FILE] -c COMMAND …    send a command to the node with that configuration

@@ -11,8 +11,6 @@ from typing import Any
 from services.config import Settings
 from services.model.escaping import one_line
 
-__all__ = ["Output"]
-
 
 class Output:
     """Prints log lines. The format is plain text until the settings have been applied."""

@@ -15,8 +15,6 @@ from api.cli.client.unix_socket import SCHEME, UnixConnection
 from services.config import Settings
 from services.host.tls_files import current_context
 
-__all__ = ["LocalNodeClient"]
-
 _MAX_REPLY_BYTES = 16 * 1024 * 1024
 _EVENT_WAIT_SECONDS = 20
 

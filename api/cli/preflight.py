@@ -15,8 +15,6 @@ from services.config.addresses import parse_listen_address
 from services.host.ports import bind_tcp, bind_unix
 from services.node.startup_checks import refuse_moved_member, refuse_unsupported
 
-__all__ = ["PreflightError", "check_host_ready", "check_settings", "node_lock"]
-
 
 class PreflightError(Exception):
     """The node cannot start with its current configuration."""

@@ -13,8 +13,6 @@ from api.cli.client.http import Api, NoSuchRouteError, choose_api
 from api.cli.client.options import ClientError, parse
 from api.cli.client.profile import environment_with_profile
 
-__all__ = ["run"]
-
 _USAGE = """\
 usage: orchestray raft status [--json]      list the members; exit status 1 unless all can vote
        orchestray raft add HOST[:PORT]      add a node that was started with an empty RaftDataDir

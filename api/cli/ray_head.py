@@ -28,8 +28,6 @@ from services.host.memory_kills import BASELINE_VARIABLE
 from services.host.ports import LOOPBACK, free_port
 from services.host.processor_time import LoadAwareDeadline
 
-__all__ = ["HeadFailedError", "RayHead"]
-
 _START_SECONDS = 60.0
 _TRIES = 3  # another process may take a free port before Ray binds it
 _LOG_LINES = 15

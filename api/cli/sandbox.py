@@ -14,8 +14,6 @@ from services.sandbox.errors import SandboxError
 from services.sandbox.kinds import DEFAULT_KIND, KINDS
 from services.sandbox.state import CLIENT_FILE, CONFIGURATION_FILE, state_directory
 
-__all__ = ["run"]
-
 
 def run(argv: Sequence[str]) -> int:
     """Run a subcommand. Return 0 on success, 1 on failure (reason on stderr), or 2 for a usage error."""

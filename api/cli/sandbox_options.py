@@ -7,8 +7,6 @@ import argparse
 from services.sandbox.containers import DEFAULT_IMAGE
 from services.sandbox.topology import TopologySpec
 
-__all__ = ["add_sandbox_options", "passed_sandbox_options", "sandbox_image", "sandbox_spec"]
-
 _REPLICAS = 3
 _OPTION_NAMES = ("replicas", "intermediate", "semi_sync", "self_healing", "server_version", "image")
 

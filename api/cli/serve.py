@@ -38,8 +38,6 @@ from services.host.processor_time import LoadAwareDeadline
 from services.sandbox.errors import SandboxError
 from services.sandbox.kinds import DEFAULT_KIND, KINDS, find_server_binary
 
-__all__ = ["run"]
-
 _UP_SECONDS = 180.0
 _UP_AFTER_KILL_SECONDS = 30.0
 """The time left for a start in which a process was killed. It ignores the load, which the restarts cause."""

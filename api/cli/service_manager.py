@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import socket
 
-__all__ = ["ServiceManager"]
-
 
 class ServiceManager:
     """Does nothing unless the service manager has set ``NOTIFY_SOCKET``, which no child process inherits."""

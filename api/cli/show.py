@@ -18,8 +18,6 @@ from api.cli.closed_pipe import discard_output
 from api.cli.verdict_printer import UNKNOWN, VerdictPrinter, status_of
 from services.model.escaping import one_line
 
-__all__ = ["run"]
-
 _HELP = """\
 usage: orchestray show [CLUSTER] [--json] [-U URL] [-b USER:PASSWORD] [-e NAME:VALUE]
 

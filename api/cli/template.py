@@ -14,8 +14,6 @@ from typing import NamedTuple
 
 from api.cli.closed_pipe import discard_output
 
-__all__ = ["TEMPLATES", "Template", "run"]
-
 _PROGRAM = "orchestray template"
 _ROOT = Path(__file__).resolve().parents[2]
 """The checkout, or the installed package, which has the files at the same relative paths."""

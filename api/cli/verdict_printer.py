@@ -12,8 +12,6 @@ from api.cli.client.printers import key_text
 from services.model.escaping import one_line
 from services.model.plurals import pluralize
 
-__all__ = ["UNKNOWN", "VerdictPrinter", "status_of"]
-
 _OK, _WARNING, _CRITICAL, UNKNOWN = range(4)
 _STATUS_BY_SEVERITY = {"info": _OK, "warning": _WARNING, "critical": _CRITICAL}
 _WORDS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")

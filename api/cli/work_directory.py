@@ -11,8 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-__all__ = ["keep_logs_in", "work_directory"]
-
 _PREFIX = "orchestray-"
 _LOCK = "run.lock"
 _NODE_LINK = "node"

@@ -22,8 +22,6 @@ from services.planning.fitness import is_closed
 from services.recovery.failover.outlook import Outlook
 from services.views.overview import ClusterLine, Overview
 
-__all__ = ["CLUSTERS_MAX", "OTHERS", "REPLICAS_MAX", "cluster_families"]
-
 CLUSTERS_MAX = 500
 OTHERS = "(others)"
 """The label shared by all clusters beyond ``CLUSTERS_MAX``."""

@@ -18,8 +18,6 @@ from prometheus_client.registry import Collector
 
 from services.monitoring.measuring.totals import Histogram
 
-__all__ = ["CONTENT_TYPE", "counter", "gauge", "gauges", "histogram", "render_metrics", "summary"]
-
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 Labels = TypeVar("Labels", bound=str | tuple[str, ...])

@@ -16,8 +16,6 @@ from services.node.certificates import expiry_times
 from services.node.interface import Node
 from services.planning.operations.kinds import TAKEOVERS
 
-__all__ = ["node_families"]
-
 _RECOVERY_TYPES = (
     *(problem.code.value for problem in PROBLEMS if problem.recovery is not RecoveryKind.NONE),
     *sorted(TAKEOVERS),

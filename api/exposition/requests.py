@@ -15,7 +15,6 @@ from services.monitoring.measuring.totals import Histogram
 if TYPE_CHECKING:
     from prometheus_client.metrics_core import Metric
 
-__all__ = ["RequestCounter", "RequestTotals", "request_families"]
 
 _BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0)
 _API = "/api/"

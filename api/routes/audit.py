@@ -30,8 +30,6 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.store.recoveries import RecoveryFilter
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 _RECOVERIES = Bare(list[TopologyRecovery])

@@ -36,8 +36,6 @@ from services.recovery.failover.outlooks import OutlookCache
 from services.views.overview import OverviewCache
 from services.views.recoveries import RecoveryLineBuilder
 
-__all__ = ["Api", "BadRequestError", "Call", "ToCall", "TooManyChangesError", "UnauthorizedError"]
-
 _WHOLE_UID = re.compile(r"[0-9]+:[0-9a-f]{64}")
 
 _NUMBER = re.compile(r"[0-9]{1,18}")

@@ -23,8 +23,6 @@ from services.model.topology.tree import Cluster
 from services.policies.analysis import render_policy
 from services.registrations.topology_snapshots import snapshot_requests
 
-__all__ = ["changes", "reads"]
-
 reads = read_router()
 changes = change_router()
 

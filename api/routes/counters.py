@@ -15,8 +15,6 @@ from services.model.records.recoveries import OPERATION
 from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
 from services.store.errors import StoreError
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 _FAILURES = {

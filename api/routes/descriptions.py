@@ -10,17 +10,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-__all__ = [
-    "DESCRIPTIONS",
-    "PATH_PARAMETERS",
-    "Bare",
-    "Description",
-    "Enveloped",
-    "Parameter",
-    "Reply",
-    "list_of",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class Parameter:

@@ -18,8 +18,6 @@ from api.routes.routing import read_router, route
 from api.wire import json_types
 from api.wire.events import event_to_wire
 
-__all__ = ["reads"]
-
 WAIT_MAX_SECONDS = 30.0
 WAITING_MAX = 200
 """Once this many requests are waiting, further requests return immediately."""

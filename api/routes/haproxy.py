@@ -12,8 +12,6 @@ from api.routes.routing import read_router, route
 from services.analysis.families import family_of
 from services.config.addresses import parse_listen_address
 
-__all__ = ["reads"]
-
 reads = read_router()
 _ALL_INTERFACES = ("", "0.0.0.0", "::")  # noqa: S104
 

@@ -11,8 +11,6 @@ from api.replies import json_reply
 from api.routes.call import ToCall
 from api.routes.routing import read_router, route
 
-__all__ = ["PATHS", "reads"]
-
 reads = read_router()
 PATHS = ("/health/live", "/health/ready", "/health/leader")
 

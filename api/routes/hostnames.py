@@ -9,8 +9,6 @@ from api.routes.descriptions import Enveloped
 from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import Resolved
 
-__all__ = ["here", "reads"]
-
 reads = read_router()
 here = change_router(here=True)
 

@@ -13,8 +13,6 @@ from api.routes.routing import change_router, route
 from services.registrations.importing import Import
 from services.store.orchestrator_rows import Tables
 
-__all__ = ["changes"]
-
 changes = change_router(audits=False)
 
 

@@ -31,8 +31,6 @@ from services.mysql.errors import ConnectError
 from services.mysql.protocol.server_socket import allowed_addresses
 from services.store.errors import StoreError
 
-__all__ = ["changes", "here", "reads"]
-
 reads = read_router()
 changes = change_router()
 here = change_router(here=True, audits=False)

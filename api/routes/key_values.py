@@ -9,8 +9,6 @@ from api.routes.descriptions import Enveloped
 from api.routes.routing import change_router, route
 from api.wire.json_types import KVPair
 
-__all__ = ["changes"]
-
 changes = change_router()
 
 

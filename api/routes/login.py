@@ -12,8 +12,6 @@ from api.routes.call import Call, ToCall, UnauthorizedError
 from api.routes.routing import read_router, route
 from services.registrations.callers import UseToken
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 

@@ -29,8 +29,6 @@ from api.wire.metrics import (
 from services.monitoring.measuring.distribution import concurrent_checks
 from services.monitoring.measuring.samples import CheckSample, FlushSample, QuerySample
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 _QUEUES: dict[str, Callable[[CheckSample], bool]] = {

@@ -17,8 +17,6 @@ from api.wire.json_types import HealthStatus
 from api.wire.node_status import status_to_wire
 from services.registrations.callers import RevokeTokens
 
-__all__ = ["STATUS", "changes", "here", "reads", "status"]
-
 reads = read_router()
 changes = change_router()
 here = change_router(here=True)

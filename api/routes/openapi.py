@@ -23,8 +23,6 @@ from api.routes.descriptions import DESCRIPTIONS, PATH_PARAMETERS, Bare, Descrip
 from api.routes.routing import read_router, route
 from services.version import VERSION
 
-__all__ = ["document", "reads"]
-
 reads = read_router()
 
 Served = Sequence[tuple[str, APIRouter]]

@@ -44,8 +44,6 @@ from services.routine.draining import retire
 from services.views.overview import build_short_names
 from services.views.plans import describe_for_dialog
 
-__all__ = ["changes"]
-
 changes = change_router()
 
 _ONE, _PAIR = ":host/:port", ":host/:port/:below_host/:below_port"

@@ -29,8 +29,6 @@ from services.views.recoveries import load_aftermath
 from services.views.rehearsal import with_failed_servers
 from services.views.timeline import build_timeline
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 _LAST = "last"

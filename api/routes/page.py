@@ -16,8 +16,6 @@ from services.host.times import utc_now
 from services.version import VERSION
 from services.views.nodes import node_display_names
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 

@@ -18,8 +18,6 @@ from services.views.history import KINDS, build_history_filter, build_history_pa
 from services.views.nodes import describe_nodes, terms_from_audit
 from services.views.targets import list_move_targets
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 _WEEK_SECONDS = 7 * 86_400.0

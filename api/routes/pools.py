@@ -21,8 +21,6 @@ from services.model.topology.lookup import exact_key, short_name_key
 from services.model.topology.tree import Cluster
 from services.registrations.tags_and_pools import SubmitPool
 
-__all__ = ["changes", "here", "reads"]
-
 reads = read_router()
 changes = change_router(audits=False)
 here = change_router(here=True, audits=False)

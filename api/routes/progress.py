@@ -12,8 +12,6 @@ from api.wire.operations import Operation, operation_to_wire
 from services.host.times import utc_now
 from services.operations.progress import progress_of
 
-__all__ = ["changes", "reads"]
-
 reads = read_router()
 changes = change_router()
 

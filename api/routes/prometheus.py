@@ -8,8 +8,6 @@ from api.replies import not_found
 from api.routes.call import ToCall
 from api.routes.routing import read_router, route
 
-__all__ = ["PATHS", "reads"]
-
 reads = read_router()
 PATHS = ("/metrics",)
 

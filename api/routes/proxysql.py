@@ -16,8 +16,6 @@ from services.integrations.proxies.proxysql_admin import ProxySQLAdmin, ProxySQL
 from services.integrations.proxies.proxysql_settings import all_proxies
 from services.model.keys import InstanceKey
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 

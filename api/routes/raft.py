@@ -13,8 +13,6 @@ from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import RaftMembers, RaftStatus
 from services.leadership.raft.status import FOLLOWER, LEADER, MemberStatus
 
-__all__ = ["changes", "here", "reads"]
-
 reads = read_router()
 changes = change_router()
 here = change_router(here=True)

@@ -32,8 +32,6 @@ from services.registrations.recovery_switches import SwitchRecoveriesOff, Switch
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 
-__all__ = ["changes", "reads"]
-
 reads = read_router()
 changes = change_router()
 

@@ -13,8 +13,6 @@ from api.routes.call import ToCall
 from api.routes.descriptions import Reply
 from api.routes.routing import change_router, route
 
-__all__ = ["REFUSED", "changes"]
-
 changes = change_router(here=True, audits=False)
 
 _PAIR = ":host/:port/:below_host/:below_port"

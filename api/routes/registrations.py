@@ -36,8 +36,6 @@ from services.registrations.servers import (
 from services.registrations.tags_and_pools import PutAttribute, SetClusterAlias
 from services.store.attribute_records import is_own_attribute
 
-__all__ = ["changes", "here", "reads"]
-
 reads = read_router()
 changes = change_router(audits=False)
 here = change_router(here=True, audits=False)

@@ -18,8 +18,6 @@ from services.host.times import utc_now, validate_timestamp
 from services.routine import draining
 from services.routine.restart_plans import master_at, restart_plan
 
-__all__ = ["reads"]
-
 reads = read_router()
 
 

@@ -26,8 +26,6 @@ from services.model.request_errors import NodeError
 from services.registrations.callers import AuditRequest
 from services.store.errors import StoreError
 
-__all__ = ["change_router", "read_router", "route"]
-
 _PARAMETER = re.compile(r":([a-z_]+)")
 _AUDIT_SECONDS = 1.0
 _AUDITED_CHARACTERS = 1000

@@ -17,8 +17,6 @@ from services.planning.compatibility import (
     why_settings_incompatible,
 )
 
-__all__ = ["here", "reads"]
-
 reads = read_router()
 here = change_router(here=True, audits=False)
 

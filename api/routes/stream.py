@@ -8,8 +8,6 @@ from api.replies import plain
 from api.routes.call import ToCall
 from api.routes.routing import read_router, route
 
-__all__ = ["reads"]
-
 reads = read_router()
 """This router is left out of the OpenAPI document, which covers only finite responses."""
 

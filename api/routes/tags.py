@@ -22,8 +22,6 @@ from services.model.topology.tree import Cluster
 from services.policies.analysis import render_policy
 from services.registrations.tags_and_pools import PutTag, RemoveTag
 
-__all__ = ["changes", "reads"]
-
 reads = read_router()
 changes = change_router(audits=False)
 

@@ -12,8 +12,6 @@ from services.host.times import utc_now
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 
-__all__ = ["home", "reads"]
-
 reads = read_router()
 
 _STATIC_SUFFIXES = (".js", ".mjs", ".css", ".svg", ".png", ".map", ".ico")

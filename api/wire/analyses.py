@@ -27,8 +27,6 @@ from services.model.coordinates import NO_COORDINATES
 from services.model.instance import Instance
 from services.model.keys import NO_KEY
 
-__all__ = ["ANALYSIS_TYPE", "analysis_to_wire", "empty_analysis"]
-
 
 def analysis_to_wire(
     analysis: ReplicationAnalysis, unix_now: float | None = None, instance: Instance | None = None

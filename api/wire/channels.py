@@ -23,8 +23,6 @@ from api.wire.codecs import (
 from api.wire.json_types import ReplicationChannel
 from services.model.channel import Channel, ThreadState
 
-__all__ = ["CHANNELS", "THREAD_STATE"]
-
 _STATE_NUMBERS = {
     ThreadState.NO_THREAD: -1,
     ThreadState.STOPPED: 0,

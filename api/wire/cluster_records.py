@@ -10,8 +10,6 @@ from services.model.records.cluster_record import Member
 from services.views.cluster_records import RecordView, summarize_member
 from services.views.words import ShortNames
 
-__all__ = ["RecordedCluster", "record_to_wire"]
-
 
 class RecordedMember(TypedDict):
     """A member. The fields after ``State`` describe it as of when the master was last writable."""

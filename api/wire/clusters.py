@@ -7,8 +7,6 @@ from services.analysis.report import ClusterDetails
 from services.config import Settings, cluster_matches
 from services.model.topology.tree import Cluster
 
-__all__ = ["cluster_details_to_wire", "cluster_to_wire"]
-
 
 def cluster_to_wire(cluster: Cluster, settings: Settings) -> ClusterInfo:
     filters = (settings.RecoverMasterClusterFilters, settings.RecoverIntermediateMasterClusterFilters)

@@ -21,32 +21,6 @@ from api.wire.go_quoting import quote, unquote
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "COMPUTED_TIME",
-    "COORDINATES",
-    "FLAG",
-    "KEY",
-    "KEYS",
-    "LONG_TEXT",
-    "NOTHING",
-    "NULLABLE_FLAG",
-    "NULLABLE_WHOLE",
-    "NUMBER",
-    "QUOTED",
-    "RELAY_COORDINATES",
-    "STORED_TIME",
-    "TEXT",
-    "TEXTS",
-    "WHOLE",
-    "ZERO_TIME",
-    "Codec",
-    "MismatchError",
-    "dumps",
-    "key_to_wire",
-    "unsupported_decode",
-]
-
-
 ZERO_TIME = "0001-01-01T00:00:00Z"
 """The zero value of Go's time type, which means that the time is not set."""
 

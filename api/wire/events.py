@@ -6,8 +6,6 @@ from api.wire import json_types
 from api.wire.codecs import key_to_wire
 from services.node.events import Event
 
-__all__ = ["event_to_wire"]
-
 
 def event_to_wire(event: Event) -> json_types.Event:
     return {

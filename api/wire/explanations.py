@@ -20,8 +20,6 @@ from services.planning.failover.loss import estimate_loss
 from services.planning.frozen_cluster import FrozenCluster
 from services.views.timeline import Timeline
 
-__all__ = ["RecoveryExplanation", "explanation_to_wire"]
-
 
 class RecordedServer(TypedDict):
     InstanceKey: Key

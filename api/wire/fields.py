@@ -8,8 +8,6 @@ from typing import Any
 
 from api.wire.codecs import Codec
 
-__all__ = ["AgeField", "Constant", "DerivedField", "Field"]
-
 
 @dataclass(frozen=True, slots=True)
 class Field:

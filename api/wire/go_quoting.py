@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["quote", "unquote"]
-
 
 def quote(text: str) -> str:
     """Return the text as an ASCII-only Go string literal. An empty string stays empty."""

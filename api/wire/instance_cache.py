@@ -14,8 +14,6 @@ from services.model.keys import InstanceKey
 from services.model.progress import MOVING_FIELDS
 from services.model.topology.tree import Topology
 
-__all__ = ["InstanceJsonCache"]
-
 _VOLATILE = MOVING_FIELDS | {
     "channels", "checked_at", "seen_at", "last_seen_timestamp", "last_discovery_latency_ns",
     "binlog_coordinates_stale_seconds",

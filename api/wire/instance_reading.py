@@ -16,8 +16,6 @@ from api.wire.fields import Field
 from api.wire.instances import INSTANCE_FIELDS
 from services.model.instance import Instance, ThreadState
 
-__all__ = ["WireError", "instance_from_wire"]
-
 _MAX_VALUE_CHARS = 60  # maximum length of an invalid value in an error message
 
 

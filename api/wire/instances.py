@@ -41,8 +41,6 @@ from api.wire.codecs import (
 from api.wire.fields import AgeField, Constant, DerivedField, Field
 from services.model.instance import Instance, ThreadState
 
-__all__ = ["INSTANCE_FIELDS", "INSTANCE_JSON", "INSTANCE_TYPE", "JsonWriter", "instance_to_wire"]
-
 _VOLATILE, _AGE = "\0", "\1"
 """Placeholders for volatile and time-dependent fields. They cannot occur in JSON, which escapes them."""
 

@@ -10,41 +10,6 @@ from typing import Any, Literal
 
 from typing_extensions import TypedDict
 
-__all__ = [
-    "AggregatedBackendMetrics",
-    "AggregatedDiscoveryMetrics",
-    "AggregatedQueueMetrics",
-    "AggregatedWriteMetrics",
-    "Analysis",
-    "Audit",
-    "BackendMetric",
-    "BinlogCoordinates",
-    "BlockedTopologyRecovery",
-    "CandidateDatabaseInstance",
-    "Changelog",
-    "ClusterInfo",
-    "DiscoveryMetric",
-    "Event",
-    "Filters",
-    "HealthStatus",
-    "HostAttributes",
-    "KVPair",
-    "Key",
-    "Maintenance",
-    "NodeHealth",
-    "Nothing",
-    "NullBool",
-    "NullInt64",
-    "PromotionRule",
-    "QueueMetric",
-    "RaftStatus",
-    "ReplicationChannel",
-    "Resolved",
-    "TopologyRecovery",
-    "TopologyRecoveryStep",
-    "WriteMetric",
-]
-
 PromotionRule = Literal["must", "prefer", "neutral", "prefer_not", "must_not"]
 
 

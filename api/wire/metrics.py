@@ -12,16 +12,6 @@ from services.config import Settings
 from services.monitoring.measuring.distribution import SummaryStats, summary_stats
 from services.monitoring.measuring.samples import CheckSample, FlushSample, QuerySample
 
-__all__ = [
-    "check_to_wire",
-    "checks_to_wire",
-    "flush_to_wire",
-    "flushes_to_wire",
-    "queries_to_wire",
-    "query_to_wire",
-    "queue_to_wire",
-]
-
 _NANOSECONDS = 1_000_000_000
 _MIN_WITHOUT_SAMPLES = 9e9
 """The minimum that orchestrator reports when there are no samples."""

@@ -8,8 +8,6 @@ from api.wire.codecs import ZERO_TIME
 from api.wire.json_types import HealthStatus, NodeHealth
 from services.node.status import NodeIdentity, NodeStatus
 
-__all__ = ["status_to_wire"]
-
 
 def status_to_wire(status: NodeStatus, configuration_warnings: Sequence[str]) -> HealthStatus:
     """Serialize a node's status. orchestray adds ``Warnings`` for problems that do not affect health."""

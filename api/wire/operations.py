@@ -14,8 +14,6 @@ from services.planning.plan import Plan as OperationPlan
 from services.planning.plan import Step
 from services.views.plans import PlanDescription
 
-__all__ = ["Operation", "Plan", "PlanStep", "operation_to_wire", "plan_step_to_wire", "plan_to_wire"]
-
 
 class PlanStep(TypedDict):
     Number: int

@@ -19,15 +19,6 @@ from services.model.records.recoveries import (
     RecoveryStep,
 )
 
-__all__ = [
-    "audit_to_wire",
-    "blocked_recovery_to_wire",
-    "changelog_to_wire",
-    "detection_to_wire",
-    "recovery_to_wire",
-    "step_to_wire",
-]
-
 
 def recovery_to_wire(recovery: Recovery) -> json_types.TopologyRecovery:
     return {

@@ -7,8 +7,6 @@ from api.wire.codecs import key_to_wire
 from services.host.times import seconds_until
 from services.model.records.registrations import CandidateRule, HostAttribute, InstanceTag, Maintenance
 
-__all__ = ["attribute_to_wire", "candidate_to_wire", "maintenance_to_wire", "tag_to_wire"]
-
 
 def maintenance_to_wire(maintenance: Maintenance) -> json_types.Maintenance:
     return {

@@ -27,17 +27,6 @@ from services.views.steps import step_label
 from services.views.succession import predict_failover
 from services.views.words import ShortNames
 
-__all__ = [
-    "CandidateRank",
-    "ClusterOutlook",
-    "LostReplica",
-    "Rehearsal",
-    "cluster_outlook_to_wire",
-    "lost_replicas_to_wire",
-    "ranking_to_wire",
-    "rehearsal_to_wire",
-]
-
 
 class ExpectedLoss(TypedDict):
     AtLeastTransactions: int

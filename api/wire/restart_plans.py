@@ -16,8 +16,6 @@ from services.model.topology.tree import Cluster, Topology
 from services.planning.operations.rolling_restart import RestartPlan, Turn
 from services.planning.semi_sync.blocking_check import is_acknowledging
 
-__all__ = ["RollingRestart", "restart_plan_to_wire"]
-
 
 class RestartTurn(TypedDict):
     InstanceKey: Key

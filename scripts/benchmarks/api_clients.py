@@ -12,8 +12,6 @@ from contextlib import contextmanager
 from multiprocessing.connection import Connection
 from urllib.parse import urlsplit
 
-__all__ = ["polling_clients"]
-
 _ROUTES = ("leader-check", "clusters-info", "all-instances", "replication-analysis", "problems")
 _REPLY_SECONDS = 2.0
 _START_SECONDS = 3.0

@@ -8,8 +8,6 @@ import time
 from collections import defaultdict
 from collections.abc import Mapping
 
-__all__ = ["read_for", "timed_get"]
-
 
 def timed_get(
     connection: http.client.HTTPConnection, path: str, headers: Mapping[str, str] | None = None

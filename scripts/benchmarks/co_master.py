@@ -19,8 +19,6 @@ from scripts.benchmarks.harness import TABLE, Service, Writer, receives, wait_at
 from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.topology import MySQLTopology, TopologySpec
 
-__all__ = ["run"]
-
 
 def run(arguments: argparse.Namespace) -> Figures:
     found = [result for number in range(1, arguments.rounds + 1) for result in _round(number, arguments)]

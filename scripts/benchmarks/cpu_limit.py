@@ -13,8 +13,6 @@ from pathlib import Path
 
 from scripts.benchmarks.processes import tree
 
-__all__ = ["limited_to"]
-
 _PERIOD_SECONDS = 0.005
 
 

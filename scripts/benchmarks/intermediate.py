@@ -22,8 +22,6 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 
-__all__ = ["run"]
-
 
 def run(arguments: argparse.Namespace) -> Figures:
     found = [moved for number in range(1, arguments.rounds + 1) for moved in _round(number, arguments)]

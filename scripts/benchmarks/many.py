@@ -34,8 +34,6 @@ from services.sandbox.binaries import find_mariadbd, find_mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 
-__all__ = ["run"]
-
 _STARTED_AT_ONCE = 4
 _MIB_PER_SERVER = 100
 _PROFILE_SECONDS = 6

@@ -12,8 +12,6 @@ from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import errant_or_extra_gtids
 from services.model.topology.merging import has_lossless_settings
 
-__all__ = ["has_shorter_log", "why_log_differs", "why_log_unprotected"]
-
 
 def why_log_differs(server: Instance) -> str:
     """Return why the server's binary log is no exact copy of its source's, or ""."""

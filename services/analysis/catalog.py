@@ -10,8 +10,6 @@ from services.analysis.codes import AnalysisCode
 from services.model.advice import Command, Prose
 from services.model.keys import NO_KEY, InstanceKey
 
-__all__ = ["CATALOG", "Consequence", "Row", "Severity", "severity_of"]
-
 
 class Severity(IntEnum):
     INFO = 0

@@ -8,8 +8,6 @@ from collections.abc import Iterable
 from services.analysis.report import ReplicationAnalysis
 from services.model.keys import InstanceKey
 
-__all__ = ["AnalysisChangelog"]
-
 _NO_PROBLEM = "NoProblem"
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from enum import Enum
 
-__all__ = ["AnalysisCode", "Emergency", "Evidence", "RecoveryKind"]
-
 
 class AnalysisCode(str, Enum):
     """A problem or structure warning that the analysis can report. The value is the code in the HTTP API.

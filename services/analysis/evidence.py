@@ -24,8 +24,6 @@ from services.model.advice import Advice, Command
 from services.model.instance import Instance, ThreadState
 from services.model.plurals import name_list, pluralize
 
-__all__ = ["EvidenceAssessment", "evaluate_evidence", "format_obstacle"]
-
 
 @dataclass(frozen=True, slots=True)
 class EvidenceAssessment:

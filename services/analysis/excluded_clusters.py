@@ -6,8 +6,6 @@ from services.analysis.policy import AnalysisPolicy
 from services.model.plurals import name_list
 from services.model.topology.tree import Topology
 
-__all__ = ["excluded_clusters_warning"]
-
 
 def excluded_clusters_warning(topology: Topology, policy: AnalysisPolicy) -> str:
     """Return one warning for all such clusters, or "". Masters without replicas cannot fail over anyway."""

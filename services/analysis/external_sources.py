@@ -16,13 +16,6 @@ from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.planning.external_sources import source_names, why_filters_would_return, why_not_movable
 
-__all__ = [
-    "external_channel_warning",
-    "filter_advice",
-    "missing_channel_warning",
-    "undeclared_source_warning",
-]
-
 
 def filter_advice(server: Instance) -> str:
     pattern = f"^{re.escape(server.source_host or server.master_key.hostname)}:{server.master_key.port}$"

@@ -19,8 +19,6 @@ from services.model.versions import Version
 from services.planning.fitness import is_offline
 from services.planning.semi_sync.blocking_check import is_acknowledging
 
-__all__ = ["Facts", "collect_facts", "has_just_started", "is_lagging", "receiver_in_network_error"]
-
 _REJECTION_ERRNOS = frozenset(
     {
         1040,  # ER_CON_COUNT_ERROR

@@ -17,8 +17,6 @@ from services.model.request_errors import UnknownInstanceError
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["Family", "families_of", "family_of", "is_newcomer"]
-
 
 @dataclass(frozen=True, slots=True)
 class Family:

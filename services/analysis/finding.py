@@ -9,8 +9,6 @@ from services.analysis.codes import AnalysisCode
 from services.model.advice import NO_ADVICE, Advice, Prose
 from services.model.keys import InstanceKey
 
-__all__ = ["Finding", "finding_of"]
-
 
 @dataclass(frozen=True, slots=True)
 class Finding:

@@ -42,8 +42,6 @@ from services.model.poll_timeouts import as_last_seen, has_timed_out, is_stalled
 from services.model.topology.tree import Cluster, Topology
 from services.planning.fitness import closed_advice
 
-__all__ = ["collect_warnings"]
-
 _Code = AnalysisCode
 
 

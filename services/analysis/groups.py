@@ -9,8 +9,6 @@ from services.model.advice import NO_ADVICE, Advice
 from services.model.instance import Instance
 from services.model.topology.tree import Topology
 
-__all__ = ["lost_quorum_warning", "offline_member_warning", "with_stale_replicas"]
-
 _OUT_OF_GROUP = ("OFFLINE", "ERROR")
 _STALE_REPLICAS = Problem(
     AnalysisCode.DEAD_REPLICATION_GROUP_MEMBER_WITH_REPLICAS,

@@ -21,8 +21,6 @@ from services.model.topology.change_log import ChangeLog
 from services.model.topology.live_topology import LiveTopology
 from services.model.topology.tree import Topology
 
-__all__ = ["LiveAnalysis"]
-
 _has_same_state = comparison_without(ROUTINE_FIELDS)
 """The routine fields cause a new finding only by crossing one of the `_thresholds`."""
 _Evidence = Mapping[InstanceKey, object]

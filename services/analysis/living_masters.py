@@ -18,8 +18,6 @@ from services.model.commit_wait import WaitCause
 from services.model.instance import ThreadState
 from services.model.plurals import pluralize
 
-__all__ = ["LIVING_MASTER_PROBLEMS", "refine_problem"]
-
 _Code = AnalysisCode
 _UNSPECIFIC = frozenset({_Code.NO_PROBLEM, _Code.UNREACHABLE_MASTER})
 _NOT_REPLICATING = frozenset(

@@ -8,8 +8,6 @@ from services.model.instance import Instance
 from services.model.records.cluster_record import Role
 from services.model.topology.tree import Topology
 
-__all__ = ["continuation_advice"]
-
 
 def continuation_advice(master: Instance, topology: Topology) -> Advice:
     """Name the next command that makes the most complete member the master, or return "" if there is none."""

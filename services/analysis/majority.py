@@ -18,8 +18,6 @@ from enum import Enum
 
 from services.model.instance import CheckOutcome
 
-__all__ = ["Agreement", "MemberView", "Opinion", "tally_votes"]
-
 
 class Opinion(Enum):
     DEAD = "dead"

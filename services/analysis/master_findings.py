@@ -30,16 +30,6 @@ from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 from services.planning.compatibility import why_settings_incompatible
 
-__all__ = [
-    "deposed_master_advice",
-    "detached_findings",
-    "fallback_finding",
-    "fragment_advice",
-    "promoted_member_findings",
-    "semi_sync_findings",
-    "writer_findings",
-]
-
 _Code = AnalysisCode
 
 

@@ -16,8 +16,6 @@ from services.model.topology.tree import Topology
 from services.model.versions import Version
 from services.planning.operations.memory_tables import OUT_OF_ORDER
 
-__all__ = ["with_memory_tables"]
-
 _Code = AnalysisCode
 _REPLICA_NAMES_SINCE = (8, 0, 26)
 

@@ -11,18 +11,6 @@ from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import LOST_IN_RECOVERY, Cluster
 
-__all__ = [
-    "DISABLED",
-    "NOT_READ",
-    "OBSERVING",
-    "NoRecoveryReason",
-    "blocked_by",
-    "downtimed",
-    "filter_mismatch_reason",
-    "observe_only_reason",
-    "recoveries_disabled_reason",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class NoRecoveryReason:

@@ -15,8 +15,6 @@ from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 
-__all__ = ["outage_advice", "read_only_advice", "read_only_ring_warning", "unfinished_promotion_warning"]
-
 
 def outage_advice(facts: Facts, topology: Topology) -> Advice:
     """Advise on a master whose finding is not actionable. It is empty if it may still be accepting writes."""

@@ -11,8 +11,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 
-__all__ = ["OutdatedPolls", "evidence_for"]
-
 
 def evidence_for(server: Instance, replicas: Iterable[Instance]) -> Iterator[Instance]:
     """Yield the servers on whose polls a finding about ``server`` rests."""

@@ -16,8 +16,6 @@ from services.model.rejoin_state import unsent_transactions
 from services.planning.failover.survival import OutagePrediction, Outcome
 from services.planning.plan import FailoverPlan, Refusal
 
-__all__ = ["NO_PROSPECT", "Holdup", "Prospect", "group_survivors", "held_back_findings", "successor_findings"]
-
 _CHOSEN = frozenset({"filter", "ignored", "observe", "downtime"})
 """The kinds of holdup that an operator has configured."""
 _REPORTED_ELSEWHERE = frozenset(

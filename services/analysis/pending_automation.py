@@ -16,8 +16,6 @@ from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Topology
 from services.planning.rejoin.rejoin import stranded_replicas
 
-__all__ = ["is_witness_test_due", "with_policy_state"]
-
 _WITNESS_SECONDS = 10
 """How long a witness test may take, once the master has been silent for ``UnresponsiveMasterSeconds``."""
 

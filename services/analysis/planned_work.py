@@ -13,8 +13,6 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 
-__all__ = ["NO_WORK", "PlannedWork", "SlowSwitch"]
-
 _Code = AnalysisCode
 _NEVER_PLANNED = frozenset(
     {

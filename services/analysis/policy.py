@@ -11,8 +11,6 @@ from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.keys import InstanceKey
 from services.planning.compatibility import ReplicationPolicy
 
-__all__ = ["AnalysisPolicy"]
-
 
 def _unmanaged_policy(_name: str, _alias: str) -> DurabilityPolicy:
     return UNMANAGED

@@ -17,8 +17,6 @@ from services.analysis.codes import AnalysisCode, Emergency, Evidence, RecoveryK
 from services.analysis.facts import Facts
 from services.model.advice import Advice
 
-__all__ = ["NO_PROBLEM", "PROBLEMS", "Problem", "as_disputed", "match_problem"]
-
 
 @dataclass(frozen=True, slots=True)
 class Problem:

@@ -17,8 +17,6 @@ from services.model.keys import InstanceKey
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.snapshot import Topology
 
-__all__ = ["RETIRED_READER", "ReadState", "ReadVerdict", "ReadVerdicts", "ReaderTracker"]
-
 _GRACE_SECONDS = 4.0
 
 

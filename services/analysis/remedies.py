@@ -24,8 +24,6 @@ from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebui
 from services.planning.rejoin.rejoin import REJOIN
 from services.planning.rejoin.rewind import REWIND, plan_rewind
 
-__all__ = ["RemedyChecker"]
-
 _MAX_NESTING = 2
 """A refusal can name another command, which is checked in turn."""
 

@@ -8,8 +8,6 @@ from collections.abc import Mapping
 from services.model.channel import Channel
 from services.model.instance import Instance
 
-__all__ = ["applier_error", "means_different_data", "receiver_error"]
-
 _APPLIER_ERRORS = {
     1007: "the database already exists",
     1008: "the database does not exist",

@@ -32,15 +32,6 @@ from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.model.value import Value
 
-__all__ = [
-    "ClusterDetails",
-    "ReplicationAnalysis",
-    "analyze",
-    "analyze_instances",
-    "seconds_after_downtime",
-    "sort_findings",
-]
-
 _REBUILD_CODES = (AnalysisCode.DEPOSED_MASTER, AnalysisCode.LOST_REPLICA)
 _NO_DISPUTES: Mapping[InstanceKey, tuple[str, ...]] = {}
 

@@ -13,8 +13,6 @@ from services.model.poll_timeouts import as_last_seen
 from services.model.receiver_restarts import failed_reconnects, lacks_stored_login, unstored_login_advice
 from services.model.tags import FAILED_RECONNECT
 
-__all__ = ["restart_findings"]
-
 
 def restart_findings(master: Instance, servers: Sequence[Instance]) -> Iterator[Finding]:
     for server in servers:

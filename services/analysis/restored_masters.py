@@ -21,8 +21,6 @@ from services.model.records.cluster_record import Role
 from services.model.rejoin_state import rebuild_command
 from services.model.topology.tree import Topology
 
-__all__ = ["check_write_gate", "is_upstream_of_recorded_master", "lost_data_warning", "with_write_gate"]
-
 _LOST_DATA = Problem(
     AnalysisCode.DEAD_MASTER,
     lambda _: True,

@@ -9,8 +9,6 @@ from services.analysis.finding import Finding
 from services.model.advice import Command, Prose
 from services.model.instance import Instance
 
-__all__ = ["routing_findings"]
-
 _LABEL = "not listed in HAProxy"
 
 

@@ -26,18 +26,6 @@ from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import count_possible_acknowledgers, is_cut_off
 
-__all__ = [
-    "POLICY_PENDING",
-    "REPAIR_A_REPLICA",
-    "blocked_applier_warning",
-    "blocked_commits_warning",
-    "regain_acknowledger_fix",
-    "semi_sync_gap",
-    "stopped_acknowledgers_warning",
-    "unmet_policy_warning",
-    "unprotected_master_warning",
-]
-
 _DEFAULT_TIMEOUT_MS = 10_000
 
 REPAIR_A_REPLICA = "start, fix or rebuild a replica"

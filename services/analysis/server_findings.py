@@ -27,17 +27,6 @@ from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import Topology
 from services.planning.fitness import blocked_hosts_advice
 
-__all__ = [
-    "blocked_hosts_finding",
-    "data_findings",
-    "exposure_finding",
-    "failed_check",
-    "replication_findings",
-    "unreachable_finding",
-    "unverified_tables_finding",
-    "writable_replica_warning",
-]
-
 _Code = AnalysisCode
 _CHECK_FAILURES = {
     CheckOutcome.DENIED: (

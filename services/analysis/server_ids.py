@@ -10,8 +10,6 @@ from services.model.instance import ThreadState
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list, pluralize
 
-__all__ = ["duplicate_server_id_warning"]
-
 _DISCONNECTED = ThreadState.STOPPED, ThreadState.OTHER
 _FIX = "give each a unique server_id with SET GLOBAL and in its option file, then restart its replication"
 

@@ -46,18 +46,6 @@ from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
 
-__all__ = [
-    "broken_replicas_advice",
-    "describe_lost",
-    "detached_member_finding",
-    "former_master_warning",
-    "lost_replica_warning",
-    "master_of",
-    "missed_member_findings",
-    "rebuild_prerequisite",
-    "rejoin_or_rebuild",
-]
-
 _MAX_NAMES = 3
 
 

@@ -10,8 +10,6 @@ from services.analysis.finding import Finding
 from services.model.keys import InstanceKey
 from services.model.topology.ancestry import was_never_polled
 
-__all__ = ["STRUCTURE_PROBLEMS", "lacks_gtid", "structure_findings", "structure_problems_of"]
-
 _FORMATS = (
     "the replicas of {} differ in binlog_format, so some cannot replicate from others after a failover",
     "run SET GLOBAL binlog_format = 'ROW' on each, and put it in the option files",

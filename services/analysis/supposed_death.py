@@ -10,8 +10,6 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 
-__all__ = ["finding_if_dead"]
-
 _CANNOT_CONNECT = 2003  # CR_CONN_HOST_ERROR
 
 

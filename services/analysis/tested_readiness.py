@@ -9,8 +9,6 @@ from services.analysis.finding import Finding
 from services.model.advice import Command, Prose
 from services.model.instance import Instance
 
-__all__ = ["login_findings", "untested_needs"]
-
 
 def login_findings(master: Instance) -> Iterator[Finding]:
     if (test := master.login_test) is not None and test.failure and test.master == master.key:

@@ -44,8 +44,6 @@ from services.model.topology.tree import Topology
 from services.planning.fitness import is_offline
 from services.planning.plan import Refusal
 
-__all__ = ["Verdict", "judge"]
-
 _Code = AnalysisCode
 _ORDER = {code: number for number, code in enumerate(CATALOG)}
 _ONLY_TRIGGERS = (

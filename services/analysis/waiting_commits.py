@@ -18,8 +18,6 @@ from services.planning.semi_sync.waiting_commits import (
     replicas_to_reconnect,
 )
 
-__all__ = ["with_reconnect_remedy"]
-
 _Code = AnalysisCode
 _BLOCKED = frozenset(
     {

@@ -32,8 +32,6 @@ from services.store.attribute_records import LOGIN_HISTORIES
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["AccountChecks"]
-
 _LACKS_PRIVILEGE = "it lacks REPLICATION SLAVE"
 _MAX_REPLICA_LOGINS = 10
 _LIMITS = "SHOW CREATE USER CURRENT_USER(); SHOW GLOBAL VARIABLES LIKE 'max_password_errors'"

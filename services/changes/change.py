@@ -25,8 +25,6 @@ from services.model.records.recoveries import AnalysisEntry, JournalEntry, Recov
 from services.model.writer_change import WriterChange
 from services.store.recoveries import RecoveryOutcome
 
-__all__ = ["Change", "ChangeObserver", "ChangeRun", "Conclusion", "Registration", "Resume"]
-
 
 class ChangeObserver(FreshViews, Protocol):
     """Receives notifications about running changes. The Leader actor forwards them."""

@@ -8,8 +8,6 @@ from typing import Protocol
 
 from services.model.keys import InstanceKey
 
-__all__ = ["WITHOUT_PROXY", "Clients"]
-
 
 class Clients(Protocol):
     def kept_from_failed(self, cluster_id: str) -> AbstractContextManager[None]:

@@ -12,8 +12,6 @@ from services.changes.errors import ClusterLockedError
 from services.host.times import utc_now
 from services.model.keys import NO_KEY, InstanceKey
 
-__all__ = ["ClusterLock", "ClusterLocks"]
-
 
 @dataclass(slots=True, eq=False)
 class ClusterLock:

@@ -25,8 +25,6 @@ from enum import Enum
 
 from services.model.topology.tree import Cluster
 
-__all__ = ["TRANSITIONS", "ClusterStates", "Hold", "State", "cluster_state_key"]
-
 
 class State(Enum):
     WATCHED = "watched"

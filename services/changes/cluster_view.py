@@ -14,8 +14,6 @@ from services.model.records.durability_record import NO_RECORD
 from services.model.topology.tree import Cluster
 from services.store.durability_records import Records
 
-__all__ = ["ClusterView", "FreshViews", "patient_view"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterView:

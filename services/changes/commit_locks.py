@@ -30,8 +30,6 @@ from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 
-__all__ = ["STATE_QUERY", "CommitLock", "CommitLocks"]
-
 STATE_QUERY = (
     "SELECT @@global.gtid_binlog_pos AS place, @@global.gtid_binlog_state AS state, @@global.server_id AS id"
 )

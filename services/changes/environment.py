@@ -30,17 +30,6 @@ from services.mysql.session import FencedSession, LeaderLease
 from services.planning.plan import Step
 from services.planning.timing import Timing
 
-__all__ = [
-    "CHANNEL_KIND",
-    "DECIDED_KIND",
-    "ChangeState",
-    "ClusterStore",
-    "Environment",
-    "Journal",
-    "StepHooks",
-    "Supervisor",
-]
-
 DECIDED_KIND = "decided"
 """The kind of the journal entries that ``Environment.decide`` writes."""
 CHANNEL_KIND = "channel"

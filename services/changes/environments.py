@@ -45,8 +45,6 @@ from services.store.errors import MasterChangedError, StoreError
 from services.store.schema import LONGEST_NAME
 from services.store.store import Store
 
-__all__ = ["Environments", "dry_run_environment"]
-
 _WAIT_RECORDS = TaskSet()
 """The store writes that no step waits for."""
 

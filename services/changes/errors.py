@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from services.analysis.no_recovery_reasons import NoRecoveryReason
 
-__all__ = ["ChangeInterruptedError", "ChangeRefusedError", "ClusterLockedError", "TryAgainError"]
-
 
 class ChangeRefusedError(Exception):
     """Raised when a change was not attempted, was rolled back, or was interrupted and will be resumed.

@@ -24,8 +24,6 @@ from services.planning.rollback import plan_rollback
 from services.planning.step_kinds import NOT_REPEATED, StepKind
 from services.planning.timing import Timing
 
-__all__ = ["ALL_ACTIONS", "Executor"]
-
 ALL_ACTIONS = load_actions()
 
 _READ_STEPS = frozenset({StepKind.VERIFY})

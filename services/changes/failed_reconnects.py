@@ -13,8 +13,6 @@ from services.model.tags import FAILED_RECONNECT
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["tag_failed_reconnect", "with_failed_reconnects"]
-
 
 async def tag_failed_reconnect(store: Store, replica: InstanceKey) -> None:
     with suppress(StoreError):  # it must not fail a failover, and no optional change runs without the store

@@ -39,15 +39,6 @@ from services.store.errors import StoreError
 from services.store.journal import OpenRecovery
 from services.store.store import Store
 
-__all__ = [
-    "GRACEFUL_TAKEOVER",
-    "TAKE_MASTER",
-    "ChangeHooks",
-    "RecoveryHooks",
-    "build_hook_context",
-    "stop_on_term_end",
-]
-
 POST_HOOKS_KIND = "post-hooks"
 """The kind of the journal entries that record the intent to run post-recovery hooks, and their outcome."""
 

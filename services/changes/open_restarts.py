@@ -11,8 +11,6 @@ from services.mysql.session import FencedSession
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["OpenRestarts"]
-
 
 class OpenRestarts:
     """Each record has the replica's original ``replica_net_timeout``, which a witness test lowers."""

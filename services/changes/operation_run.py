@@ -30,8 +30,6 @@ from services.planning.semi_sync.blocking_check import first_shortage
 from services.planning.step_kinds import MOVING, NOT_REPEATED, StepKind
 from services.planning.step_options import SwitchOptions
 
-__all__ = ["OperationRun"]
-
 _ROLLBACK_KIND = "rollback"
 _NOT_ATOMIC = frozenset(
     {

@@ -11,8 +11,6 @@ from typing import TypeVar
 from services.host.timeouts import MINIMUM_CALL_SECONDS
 from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 
-__all__ = ["before_any_change", "patiently"]
-
 T = TypeVar("T")
 _BUSY_SECONDS = 25.0
 _RETRY_SECONDS = 0.2

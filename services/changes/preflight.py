@@ -32,8 +32,6 @@ from services.planning.plan import Plan, Step
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
 from services.planning.step_options import RejoinOptions, SwitchOptions, TakeoverOptions
 
-__all__ = ["Forecast", "preflight", "steps_that_may_hang"]
-
 _SCHEDULER_HINT = (
     "; or run SET GLOBAL event_scheduler = OFF there, because scheduled events can write despite read_only"
 )

@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.plan import Refusal
 
-__all__ = ["ChangeResult"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeResult:

@@ -54,8 +54,6 @@ from services.policies.recovery import hook_policy
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
 from services.store.store import Store
 
-__all__ = ["ActiveChange", "ChangeRunner"]
-
 _SETTLE_SECONDS = 1.2
 """How long a new term delays its first change if any server neither responds nor refuses connections. A
 paused earlier Leader's session on that server expires after 1 s (``wait_timeout``)."""

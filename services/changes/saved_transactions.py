@@ -25,8 +25,6 @@ from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.privileges import SHOW_GRANTS, is_granted
 from services.planning.rejoin.delete_evidence import has_restarted_since
 
-__all__ = ["SaveError", "SavedTransactions", "TransactionSaver", "report_saved"]
-
 _MAX_BYTES = 256 * 2**20
 _CONNECT_SECONDS = 5.0
 _SAVE_SECONDS = 600.0

@@ -17,8 +17,6 @@ from services.mysql.session import FencedSession, LeaderLease
 from services.mysql.watching.standby import StandbyConnections
 from services.planning.timing import Timing
 
-__all__ = ["Sessions"]
-
 _STANDBY_SECONDS = 0.15
 
 

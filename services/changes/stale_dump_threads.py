@@ -23,8 +23,6 @@ from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from services.policies.polling import login
 
-__all__ = ["StaleDumpThreads", "find_dump_threads"]
-
 _LOOKUP_SECONDS = 1.0
 
 

@@ -7,16 +7,6 @@ from __future__ import annotations
 
 from services.planning.plan import Step
 
-__all__ = [
-    "ExecutionError",
-    "MasterReachableError",
-    "NoProgressError",
-    "RecoveryInterruptedError",
-    "ServerFailedError",
-    "StepFailedError",
-    "StillReadOnlyError",
-]
-
 
 class ExecutionError(Exception):
     """The base class of errors that occur while a plan is executed."""

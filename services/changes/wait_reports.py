@@ -8,8 +8,6 @@ import time
 from collections.abc import Callable, Iterator
 from itertools import chain, count
 
-__all__ = ["WAIT_KIND", "WaitReporter"]
-
 WAIT_KIND = "wait"
 """The kind of the journal entries that say what a slow switch waits for. An empty one ends the wait."""
 _REPORT_AFTER_SECONDS = (2.0, 5.0, 15.0, 60.0)

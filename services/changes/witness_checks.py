@@ -42,8 +42,6 @@ from services.policies.polling import login
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["Witnesses"]
-
 _ERRORS = (MySQLError, LeaseEndedError, StoreError)
 _SETTLE_SECONDS = 0.2
 _OVERLAP_SECONDS = _SETTLE_SECONDS + 0.1

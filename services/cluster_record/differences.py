@@ -12,8 +12,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterRecord, Member, WriteState
 
-__all__ = ["Difference", "find_differences"]
-
 
 @dataclass(frozen=True, slots=True)
 class Difference:

@@ -12,8 +12,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["index_by_gtid_origin", "possible_successors"]
-
 _MAX_LISTED = 5
 _NO_UUID = "No"  # the API's value for a source without a UUID (MariaDB)
 

@@ -30,8 +30,6 @@ from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Member, Role, WriteState
 from services.model.transactions import TransactionSet
 
-__all__ = ["check_members", "check_other_clusters"]
-
 
 def check_members(
     reason: WriteReason, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]

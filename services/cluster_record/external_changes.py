@@ -14,8 +14,6 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 
-__all__ = ["find_adopting_master", "has_rejoined", "is_replaced_by", "may_yet_be_promoted", "successor_of"]
-
 _UNDECIDED_SECONDS = 30.0
 """The time that another tool is given between detaching a replica and completing its promotion."""
 

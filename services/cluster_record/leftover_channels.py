@@ -16,8 +16,6 @@ from services.model.keys import NO_KEY
 from services.model.records.cluster_record import Role
 from services.model.server_runs import is_same_run
 
-__all__ = ["ignore_leftover_channel", "is_still_master", "leftover_channel_advice", "without_source"]
-
 _BLANK = Instance(key=NO_KEY)
 _NO_SOURCE = {name: getattr(_BLANK, name) for name in channel_fields(Channel()) if name != "channel_name"}
 """The name stays, because the statements that remove the channel need it."""

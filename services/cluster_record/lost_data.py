@@ -24,30 +24,6 @@ from services.model.server_runs import is_same_run
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 
-__all__ = [
-    "clear_error_1236",
-    "describe_data_loss",
-    "extra_writes_from",
-    "has_lossless_ended",
-    "has_lost_transactions",
-    "has_only_dropped_extra",
-    "has_restarted_without_lossless",
-    "has_taken_over",
-    "in_deleted_domains",
-    "is_recorded_server",
-    "is_second_writer",
-    "master_before_data_loss",
-    "may_be_in_errant_reset",
-    "parse_gtids_for",
-    "records_of",
-    "replicas_with_lost_data",
-    "role_elsewhere",
-    "shares_history",
-    "transactions_on",
-    "was_reloaded",
-    "with_sampled_loss",
-]
-
 _REFUSED_BY_SOURCE = 1236
 
 

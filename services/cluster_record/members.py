@@ -27,8 +27,6 @@ from services.model.server_runs import is_same_run
 from services.model.topology.tree import Topology
 from services.model.transactions import TransactionSet
 
-__all__ = ["SETTLED_SECONDS", "MasterPoll", "after_data_loss", "new_member", "next_member"]
-
 SETTLED_SECONDS = 60.0
 """The time after which a detached member counts as removed, and a read-only master as a standby."""
 _STARTUP_GRACE_SECONDS = 10

@@ -8,8 +8,6 @@ from enum import Enum, auto
 from services.model.advice import Command
 from services.model.instance import Instance
 
-__all__ = ["Condition", "Objection", "WriteReason", "override_command"]
-
 
 class WriteReason(Enum):
     RESTARTED = auto()  # a durability policy makes a restarted master writable again

@@ -30,8 +30,6 @@ from services.model.rejoin_state import (
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import Topology
 
-__all__ = ["find_outside_promotion", "is_out_of_service", "replicates_from", "why_cannot_follow_promotion"]
-
 Servers = Mapping[InstanceKey, Instance]
 
 

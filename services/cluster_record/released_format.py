@@ -7,8 +7,6 @@ from typing import Any, NamedTuple
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Baseline, Member, MemberState, Place, Role
 
-__all__ = ["member_from_row", "member_to_row"]
-
 
 class _Row(NamedTuple):
     key: tuple[str, int]

@@ -17,8 +17,6 @@ from services.model.records.departure import DepartureCause
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 
-__all__ = ["inherited_by", "logged_on", "required_after_poll", "required_gtids"]
-
 
 def required_gtids(record: ClusterRecord, master: Instance, servers: Iterable[Instance]) -> TransactionSet:
     """Return the recorded set, extended by what the last polls of the master and of ``servers`` show."""

@@ -18,14 +18,6 @@ from services.model.rejoin_state import skipped_transactions
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 
-__all__ = [
-    "orphaned_transactions",
-    "purged_on",
-    "swap_orphans_on_promotion",
-    "update_orphaned_gtids",
-    "why_cannot_catch_up",
-]
-
 
 def why_cannot_catch_up(server: Instance, master: Instance) -> str:
     """Return why the server cannot catch up by replication, which skips events with its own server_id."""

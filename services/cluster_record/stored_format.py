@@ -15,8 +15,6 @@ from services.cluster_record.released_format import member_from_row, member_to_r
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.cluster_record import ClusterRecord, Member
 
-__all__ = ["decode_record", "encode_record"]
-
 _REQUIRED = "lossless_gtids"  # the name under which release 0fbb477 reads it
 _DEFAULT_MEMBER = msgspec.to_builtins(Member(key=NO_KEY))
 

@@ -42,14 +42,6 @@ from services.model.rejoin_state import is_refused_by_source
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = [
-    "Pending",
-    "mark_restored",
-    "stray_members",
-    "update_cluster_record",
-    "with_commanded_state",
-]
-
 _MAX_WRITERS = 16
 
 Pending = Mapping[InstanceKey, tuple[object, float]]

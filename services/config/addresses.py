@@ -8,16 +8,6 @@ import re
 from services.config.errors import InvalidValueError
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
 
-__all__ = [
-    "check_advertised_url",
-    "check_endpoint",
-    "check_listen_address",
-    "check_network",
-    "check_url_path",
-    "check_url_prefix",
-    "parse_listen_address",
-]
-
 _HOST = re.compile(r"[A-Za-z0-9._:%-]*")
 _PORT = re.compile(r"[0-9]{1,5}")
 _PATH = re.compile(r"[A-Za-z0-9._~!$&'()*+,;=:@/%-]*")

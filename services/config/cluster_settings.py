@@ -10,8 +10,6 @@ from services.config.errors import InvalidValueError, SuspiciousValueError
 from services.config.kinds import Kind, display_value
 from services.config.values import FrozenMap
 
-__all__ = ["BY_CLUSTER", "ClusterValues"]
-
 BY_CLUSTER = frozenset(
     {
         "FailureHoldDownMilliseconds", "WitnessWaitMilliseconds", "AheadReplicaWaitSeconds",

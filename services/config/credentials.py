@@ -17,8 +17,6 @@ from pathlib import Path
 from services.config.errors import ConfigurationError
 from services.config.files import read_text
 
-__all__ = ["Credentials", "read_credentials"]
-
 _ESCAPED = {"b": "\b", "t": "\t", "n": "\n", "r": "\r", "s": " ", "\\": "\\", '"': '"', "'": "'"}
 _BEFORE_COMMENT = re.compile(r"""(?:"(?:[^"\\]|\\.?)*"?|'(?:[^'\\]|\\.?)*'?|(?!\s;)[^"'#])*""")
 _INCLUDE = re.compile(r"!\s*include(dir)?\s+(.+)")

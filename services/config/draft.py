@@ -24,8 +24,6 @@ from services.config.rules import RULES, settings_warnings, with_derived_values
 from services.config.settings import KEYS, OWN_KEYS, Settings
 from services.config.values import FrozenMap, Secret
 
-__all__ = ["Layer", "SettingsBuilder"]
-
 _MAX_KEYS = 1000
 _VARIABLE = re.compile(r"\$\{([^{}=]+)\}")
 _CREDENTIALS = (

@@ -12,8 +12,6 @@ from pathlib import Path
 from services.config.errors import ConfigurationError
 from services.config.files import read_text
 
-__all__ = ["read_environment"]
-
 _LINE = re.compile(r"\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
 _SINGLE = re.compile(r"'([^']*)'")
 _DOUBLE = re.compile(r'"((?:[^"\\]|\\.)*)"')

@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-__all__ = ["DEFAULT", "ConfigurationError", "IgnoredValueError", "InvalidValueError", "SuspiciousValueError"]
-
 DEFAULT = object()
 """A marker for ``SuspiciousValueError.taken``: fall back to the key's default."""
 

@@ -16,8 +16,6 @@ from typing import Any, NoReturn
 
 from services.config.errors import ConfigurationError
 
-__all__ = ["MAX_FILE_BYTES", "read_json_object", "read_text"]
-
 MAX_FILE_BYTES = 8 * 1024 * 1024
 _MAX_DIGITS = 400
 _BOMS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))

@@ -9,8 +9,6 @@ import re
 from collections.abc import Iterator
 from types import MappingProxyType
 
-__all__ = ["HOOK_KEYS", "PLACEHOLDER", "PLACEHOLDERS", "hook_command_warnings"]
-
 HOOK_KEYS = (
     "PreGracefulTakeoverProcesses",
     "OnFailureDetectionProcesses",

@@ -9,8 +9,6 @@ from services.config.errors import InvalidValueError
 from services.config.kinds import PATH, SECRET, TEXT, Kind
 from services.config.values import FrozenMap
 
-__all__ = ["HostCredentials"]
-
 _FIELDS: Mapping[str, Kind[Any]] = {"User": TEXT, "Password": SECRET, "SecondPassword": SECRET, "File": PATH}
 
 

@@ -26,8 +26,6 @@ from services.config.kinds import (
 from services.config.recovery_keys import RecoveryKeys
 from services.config.values import Secret
 
-__all__ = ["OF_THE_FORK", "ProxyKeys"]
-
 OF_THE_FORK = frozenset(
     {"ProxySQLAdminPort", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLPreFailoverAction"}
 )

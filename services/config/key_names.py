@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from services.config.settings import KEYS
 
-__all__ = ["IGNORED_KEYS", "canonical_name", "is_ignored", "nearest_key"]
-
 IGNORED_KEYS = (
     "DatabaselessMode__experimental",
     "BufferBinlogEvents",

@@ -12,8 +12,6 @@ from typing import Any, TypeVar
 
 from services.config.kinds import Kind, SecretText
 
-__all__ = ["UNSUPPORTED", "Key", "declared_keys", "key"]
-
 T = TypeVar("T")
 _META = "key"
 

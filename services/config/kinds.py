@@ -19,33 +19,6 @@ from typing import Any, ClassVar, Generic, TypeVar
 from services.config.errors import DEFAULT, IgnoredValueError, InvalidValueError, SuspiciousValueError
 from services.config.values import FrozenMap, Secret
 
-__all__ = [
-    "FLAG",
-    "NATURAL",
-    "NO_SECRET",
-    "PATH",
-    "PORT",
-    "POSITIVE",
-    "SECRET",
-    "SIGNED",
-    "SIGNED_POSITIVE",
-    "TEXT",
-    "TEXTS",
-    "Backend",
-    "Check",
-    "CheckedText",
-    "Choice",
-    "DataFile",
-    "Kind",
-    "Map",
-    "Number",
-    "SecretText",
-    "TextList",
-    "WholeNumber",
-    "display_value",
-    "state_directory",
-]
-
 T = TypeVar("T")
 V = TypeVar("V")
 

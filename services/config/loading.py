@@ -17,18 +17,6 @@ from services.config.errors import ConfigurationError
 from services.config.filters import cluster_overrides
 from services.config.settings import KEYS, Settings
 
-__all__ = [
-    "DEFAULT_LOCATIONS",
-    "LoadedConfiguration",
-    "changed_keys",
-    "from_mapping",
-    "load",
-    "load_values",
-    "needs_restart",
-    "reload",
-    "settings_for_demo",
-]
-
 DEFAULT_LOCATIONS = (
     Path("/etc/orchestrator.conf.json"),
     Path("conf/orchestrator.conf.json"),

@@ -8,8 +8,6 @@ from pathlib import Path
 
 from services.config.errors import ConfigurationError
 
-__all__ = ["refuse_foreign_file"]
-
 _MAX_LINKS = 40
 _WRITABLE_BY_OTHERS = stat.S_IWGRP | stat.S_IWOTH  # with an ACL, the group's bits cover every named user
 

@@ -27,7 +27,6 @@ from services.model.keys import InstanceKey
 if TYPE_CHECKING:
     from services.config.settings import Settings
 
-__all__ = ["raft_default_warnings", "raft_defaults"]
 
 _LOOKUP_SECONDS = 3.0  # total for all lookups
 _ALL_ADDRESSES = ("0.0.0.0", "::")  # noqa: S104

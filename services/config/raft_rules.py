@@ -13,15 +13,6 @@ from services.model.keys import InstanceKey
 if TYPE_CHECKING:
     from services.config.settings import Settings
 
-__all__ = [
-    "RAFT_RULES",
-    "SECRET_CHARACTERS_MIN",
-    "Rule",
-    "is_unprotected",
-    "own_raft_address",
-    "raft_members",
-    "raft_warnings",
-]
 
 Rule = tuple[tuple[str, ...], Callable[["Settings"], str | None]]
 """Key names and their check, which returns None, or an error that starts with the offending key."""

@@ -26,8 +26,6 @@ from services.config.service_keys import HOST_FILTERS
 from services.config.topology_keys import TopologyKeys
 from services.config.values import FrozenMap
 
-__all__ = ["LIVING_MASTER_FAILURES", "RecoveryKeys"]
-
 _UNUSED_BY_ORCHESTRATOR = "orchestrator does not use it either"
 _POSTPONED = "the promotion never waits for a replica; all are re-pointed afterwards"
 

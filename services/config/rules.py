@@ -15,8 +15,6 @@ from services.config.kinds import display_value
 from services.config.raft_rules import RAFT_RULES, Rule, raft_warnings
 from services.config.settings import KEYS, Settings, values_in_use
 
-__all__ = ["RULES", "check_multi_auth_user", "settings_warnings", "with_derived_values"]
-
 _PSEUDO_GTID_PATTERN = "drop view if exists `_pseudo_gtid_`"
 _CONSUL_BATCH = (5, 64)
 _BACKEND_KEY_DESCRIPTIONS = {

@@ -38,8 +38,6 @@ from services.config.kinds import (
 )
 from services.config.values import Secret
 
-__all__ = ["HOST_FILTERS", "ServiceKeys"]
-
 _UNUSED_BY_ORCHESTRATOR = "orchestrator does not use it either"
 
 _BULK = "batches are sized by the pending writes"

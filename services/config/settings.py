@@ -23,8 +23,6 @@ from services.config.kinds import Map, state_directory
 from services.config.unsupported_keys import UnsupportedKeys
 from services.config.values import FrozenMap
 
-__all__ = ["KEYS", "OWN_KEYS", "EffectiveSettings", "Settings", "settings_for", "values_in_use"]
-
 _NO_SETTINGS: FrozenMap[FrozenMap[Any]] = FrozenMap()
 
 

@@ -33,8 +33,6 @@ from services.config.kinds import (
 from services.config.service_keys import HOST_FILTERS, ServiceKeys
 from services.config.values import FrozenMap, Secret
 
-__all__ = ["TopologyKeys"]
-
 _NO_QUEUE = "there is no queue; each server has its own polling task"
 
 

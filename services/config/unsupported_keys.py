@@ -9,9 +9,6 @@ from services.config.integration_keys import ProxyKeys
 from services.config.keys import UNSUPPORTED, key
 from services.config.kinds import FLAG, NATURAL, PATH, SIGNED_POSITIVE, TEXT, TEXTS, CheckedText, WholeNumber
 
-__all__ = ["UnsupportedKeys"]
-
-
 _ANY = WholeNumber(-(2**31))
 _INT64 = WholeNumber(-(2**63), 2**63 - 1)
 

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 from typing import Generic, TypeVar
 
-__all__ = ["FrozenMap", "Secret"]
-
 V = TypeVar("V")
 
 

@@ -11,8 +11,6 @@ import structlog
 from services.model.request_errors import NodeError
 from services.store.errors import StoreError
 
-__all__ = ["Attempts"]
-
 _RESET_SECONDS = 15.0
 """The backoff is reset if a subject is not retried within this time after its pause has ended."""
 _log = structlog.get_logger(__name__)

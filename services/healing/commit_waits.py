@@ -47,8 +47,6 @@ from services.policies.analysis import durability_policy
 from services.recovery.coordinator import Coordinator
 from services.store.errors import StoreError
 
-__all__ = ["CommitWaits"]
-
 _FILL_SECONDS = 3
 """The fence of a server that started more recently is not delayed by a check. If it fails, it is repeated."""
 _MAX_PAUSE_SECONDS = 2.0

@@ -60,8 +60,6 @@ from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import extra_transactions, without_relay_log
 from services.policies.polling import login
 
-__all__ = ["BY_POLICY", "Deletion", "Deletions", "Evidence", "RebuildPausedError", "UnclonableError"]
-
 BY_POLICY = "RejoinPolicy"
 """The requester of automatic rejoins and rebuilds."""
 _MAX_MEMBERS_TO_READ = 5

@@ -16,8 +16,6 @@ from services.model.request_errors import NodeError
 from services.mysql.session import LeaderLease
 from services.store.errors import StoreError
 
-__all__ = ["Donors"]
-
 _POLL_SECONDS = 2.0
 _HANGING_SECONDS = 4.0
 """Longer than it takes a probe to report that waiting commits block its poll."""

@@ -28,8 +28,6 @@ from services.policies.polling import login
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
 
-__all__ = ["DurabilityKeeper"]
-
 _MAX_CONSECUTIVE_PLANS = 50
 _MAX_BACKOFF_SECONDS = 10.0
 

@@ -9,8 +9,6 @@ from services.cluster_record.outside_promotions import find_outside_promotion
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["confirm_failback"]
-
 _FIRST_POLL_SECONDS = 5.0
 """How long a node that has just started awaits first polls. The last round of polls may end later."""
 

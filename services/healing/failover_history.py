@@ -18,8 +18,6 @@ from services.planning.rejoin.delete_gate import Promotion
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["FailoverRecord", "promotions_since", "read_failover"]
-
 _MAX_PAGES = 50
 _ROUNDING_SECONDS = 1
 

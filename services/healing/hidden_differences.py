@@ -39,8 +39,6 @@ from services.store.exposures import add_exposure
 from services.store.schema import LONGEST_NAME
 from services.store.store import Store
 
-__all__ = ["record_current_readers", "record_differences"]
-
 _MAX_LISTED = 20
 _POLL_SECONDS = 5.0
 _RECENT_START_SECONDS = 3600

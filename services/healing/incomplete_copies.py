@@ -21,15 +21,6 @@ from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 from services.store.store import Store
 
-__all__ = [
-    "clear_copying_tag",
-    "clear_rewinding_tags",
-    "mark_incomplete",
-    "mark_rewinding",
-    "update_accept_loss_tag",
-    "verify_copy",
-]
-
 _COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
 
 

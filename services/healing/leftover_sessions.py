@@ -14,8 +14,6 @@ from services.mysql.connection import Connection, Login
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession, LeaderLease
 
-__all__ = ["drop_lingering_dump_threads", "end_client_sessions", "why_sessions_remain"]
-
 _STEP = "rewind"
 _EXIT_SECONDS = _QUERY_SECONDS = 5.0
 _POLL_SECONDS = 0.05

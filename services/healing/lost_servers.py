@@ -28,8 +28,6 @@ from services.planning.rejoin.rejoin import REJOIN
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["Loss", "Proof", "find_former_cluster", "find_loss", "read_proof", "record_proof", "was_refetched"]
-
 _PROOF_KIND = "unacknowledged"
 """The kind of an entry in a failover's journal. A DONE entry holds a GTID set from which the successor has
 every transaction that was acknowledged to a client. A FAILED entry holds why this cannot be proved."""

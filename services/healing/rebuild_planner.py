@@ -19,8 +19,6 @@ from services.planning.rejoin.rejoin import RejoinRules
 from services.planning.relocation.move_checks import MoveRefusedError
 from services.policies.operations import operation_policy
 
-__all__ = ["RebuildPlanner", "cluster_id_of_lock_key", "rebuild_lock_key"]
-
 _MAX_POLLS = 20
 _PAUSE_SECONDS = 0.25
 

@@ -45,8 +45,6 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions
 from services.registrations.own_downtimes import begin_downtime, end_downtime
 
-__all__ = ["APPROVED_KIND", "REPEATABLE_KIND", "RebuildRun"]
-
 REPEATABLE_KIND = "repeatable"
 """The kind of the journal entry that marks a rebuild that deleted nothing and was not vetoed or cancelled."""
 APPROVED_KIND = "approved-deletion"

@@ -62,8 +62,6 @@ from services.policies.polling import login
 from services.recovery.coordinator import Coordinator
 from services.registrations.own_downtimes import end_downtime
 
-__all__ = ["Rebuilds"]
-
 _POLL_SECONDS = 0.01
 _RETEST_SECONDS = 30.0
 _WHAT_IS_DELETED = {

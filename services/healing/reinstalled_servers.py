@@ -14,8 +14,6 @@ from services.model.topology.tree import Topology
 from services.mysql.errors import MySQLError
 from services.store.store import Store
 
-__all__ = ["untag_reinstalled"]
-
 
 async def untag_reinstalled(
     store: Store,

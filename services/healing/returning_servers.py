@@ -62,8 +62,6 @@ from services.policies.polling import login
 from services.registrations.own_downtimes import end_downtime
 from services.store.attribute_records import DECLINED_REPAIRS
 
-__all__ = ["REJOIN_REQUESTS", "ReturningServers"]
-
 _PAUSED_RETRY_SECONDS = 4.0
 _AWAIT_MASTER_SECONDS = 0.5
 _SESSION_EXIT_SECONDS = 120.0

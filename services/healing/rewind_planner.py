@@ -25,8 +25,6 @@ from services.planning.step_kinds import StepKind
 from services.policies.operations import operation_policy
 from services.policies.polling import login
 
-__all__ = ["NotRewindableError", "RewindPlanner", "SessionsRemainError"]
-
 _ALWAYS_NEEDED = (Condition.SAVED, Condition.RECORDED_SERVER)
 """The conditions of the delete gate that a requested rewind needs too."""
 

@@ -36,8 +36,6 @@ from services.planning.rejoin.rewind import REWIND, REWINDING
 from services.planning.step_kinds import StepKind
 from services.registrations.own_downtimes import begin_downtime, end_downtime
 
-__all__ = ["COPY_APPROVED_KIND", "RewindRun"]
-
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
 COPY_APPROVED_KIND = "approved-copy"

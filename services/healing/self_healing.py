@@ -21,8 +21,6 @@ from services.planning.rejoin.rebuild import REBUILD, is_master_again
 from services.recovery.coordinator import Coordinator
 from services.recovery.reason_events import NotRecovered
 
-__all__ = ["SelfHealing"]
-
 _RETRY_SECONDS = 10.0
 
 

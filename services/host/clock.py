@@ -6,8 +6,6 @@ import functools
 import time
 from pathlib import Path
 
-__all__ = ["boot_id", "boottime"]
-
 
 def boottime() -> float:
     """Return the seconds since boot, from a clock that is never set and is shared by all local processes.

@@ -6,8 +6,6 @@ import os
 import signal
 import sys
 
-__all__ = ["with_parent_death_signal"]
-
 # This launcher requests the signal and then executes the actual program. It is used instead of preexec_fn,
 # which can deadlock in a multithreaded process.
 _LAUNCHER = """

@@ -14,8 +14,6 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 
 from services.host.lookups import Lookups
 
-__all__ = ["http_connector"]
-
 _THREADS = 8
 
 

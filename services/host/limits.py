@@ -8,14 +8,6 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = [
-    "memory_limit_bytes",
-    "oom_kill_count",
-    "processor_limit",
-    "raise_open_file_limit",
-    "reached_memory_limit_bytes",
-]
-
 _OPEN_FILES_MAX = 65_536
 _FULL_FRACTION = 0.98
 _GROUPS = Path("/sys/fs/cgroup")

@@ -14,8 +14,6 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-__all__ = ["Lookups"]
-
 T = TypeVar("T")
 
 _PENDING_MAX = 4096

@@ -8,8 +8,6 @@ import os
 from services.host.clock import boottime
 from services.host.limits import oom_kill_count, reached_memory_limit_bytes
 
-__all__ = ["BASELINE_VARIABLE", "MemoryKills"]
-
 BASELINE_VARIABLE = "ORCHESTRAY_EARLIER_OOM_KILLS"
 """``serve`` passes the count at its start, so that a replaced actor knows of the kills before its own."""
 _READ_SECONDS = 1.0

@@ -9,8 +9,6 @@ import socket
 from collections import deque
 from pathlib import Path
 
-__all__ = ["LOOPBACK", "NoFreePortError", "bind_tcp", "bind_unix", "free_port", "is_free", "unmapped"]
-
 LOOPBACK = "127.0.0.1"
 
 _FIRST, _LAST = 15000, 65535

@@ -16,8 +16,6 @@ from pathlib import Path
 
 from services.host.signals import signal_if
 
-__all__ = ["ProcessLock", "kill_lock_holder", "read_lock_holder"]
-
 _RETRY_SECONDS = 0.05
 
 

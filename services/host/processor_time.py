@@ -13,8 +13,6 @@ import os
 import time
 from pathlib import Path
 
-__all__ = ["LoadAwareDeadline", "is_process_hung"]
-
 _OBSERVED_SECONDS = 0.5
 _CHECKS = 5
 _BUSY_FRACTION = 0.5

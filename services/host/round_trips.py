@@ -9,8 +9,6 @@ import socket
 import struct
 from functools import cache
 
-__all__ = ["LOGIN", "SECONDS_MAX", "allowance", "measure"]
-
 SECONDS_MAX = 0.5
 """Measured round-trip times are capped at this value."""
 LOGIN = 16

@@ -6,8 +6,6 @@ import os
 import signal
 from collections.abc import Callable
 
-__all__ = ["open_pidfd", "signal_if"]
-
 
 def open_pidfd(pid: int) -> int | None:
     """Return a pidfd, or None if the kernel or Python (conda-forge) lacks them. Raises ProcessLookupError."""

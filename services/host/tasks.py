@@ -6,8 +6,6 @@ import asyncio
 from collections.abc import Awaitable, Iterable
 from typing import Any, TypeVar
 
-__all__ = ["TaskSet", "cancel_and_wait"]
-
 T = TypeVar("T")
 _CANCEL_AGAIN_SECONDS = 0.1
 

@@ -7,8 +7,6 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import TypeVar
 
-__all__ = ["MINIMUM_CALL_SECONDS", "wait_for"]
-
 T = TypeVar("T")
 
 MINIMUM_CALL_SECONDS = ContextVar("MINIMUM_CALL_SECONDS", default=0.0)

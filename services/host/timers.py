@@ -10,8 +10,6 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol
 
-__all__ = ["Timer", "call_later", "share_timers"]
-
 _SLOT_SECONDS = 0.008
 """A shared timer fires up to this much later than requested."""
 _EXACT_SECONDS = 0.1

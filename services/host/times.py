@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta, timezone
 
-__all__ = ["add_seconds", "seconds_between", "seconds_until", "utc_now", "validate_timestamp"]
-
 _FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 
 

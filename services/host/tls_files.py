@@ -8,8 +8,6 @@ import ssl
 from collections.abc import Callable, Hashable, Iterable
 from pathlib import Path
 
-__all__ = ["current_context", "file_stamp", "install_copies", "local_path", "read_copies"]
-
 Stamp = tuple[int, int, int] | None
 _contexts: dict[Hashable, tuple[list[Stamp], ssl.SSLContext]] = {}
 _copies: dict[str, Path] = {}

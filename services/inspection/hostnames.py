@@ -13,8 +13,6 @@ from services.monitoring.inventory import Inventory
 from services.mysql.connection import Login
 from services.mysql.protocol.server_identity import is_other_server, is_same_server, resolved_name
 
-__all__ = ["look_up", "refresh_hostnames"]
-
 _BATCH_SIZE = 16
 _LOOKUP_SECONDS = 5.0
 _CONNECT_SECONDS = 2.0

@@ -17,8 +17,6 @@ from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError, StatementError, is_login_refused
 from services.mysql.privileges import SHOW_GRANTS, missing_feature_privileges
 
-__all__ = ["LoginChecks"]
-
 _INTERVAL_SECONDS = 20.0
 _SERVERS_PER_ROUND = 20
 _LOGIN_SECONDS = 2.0

@@ -21,8 +21,6 @@ from services.mysql.binlogs.memory_tables import prove_emptying, read_memory_tab
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
 
-__all__ = ["MemoryLosses"]
-
 _ROW_ERRORS = (1032, 1062)
 _READ_SECONDS = 10.0
 _RETRY_SECONDS = 60.0

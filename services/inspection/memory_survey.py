@@ -14,8 +14,6 @@ from services.planning.operations.memory_tables import restart_effect
 from services.planning.setup.model import ServerSetup
 from services.policies.polling import login
 
-__all__ = ["memory_notes", "read_restart_setup"]
-
 
 async def memory_notes(master: Instance | None, settings: Settings) -> list[str]:
     if master is None or not master.is_last_check_valid or master.in_group:

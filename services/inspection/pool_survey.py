@@ -17,8 +17,6 @@ from services.mysql.privileges import SHOW_GRANTS, account_of, is_granted
 from services.mysql.protocol.admin_port import AdminPort
 from services.policies.polling import login
 
-__all__ = ["pool_problems"]
-
 _SECONDS = 5.0
 _POOLS = ("pool-of-threads", "loaded-dynamically")
 """The values of ``thread_handling`` on MariaDB and Percona Server, and with MySQL Enterprise's plugin."""

@@ -17,8 +17,6 @@ from services.planning.setup.model import ServerSetup, SetupStep
 from services.planning.setup.proxy_account import CHECK_USER, LoginRules, check_account_steps, uses_sha2_check
 from services.policies.polling import login
 
-__all__ = ["proxy_problems", "proxy_steps"]
-
 _SECONDS = 5.0
 _ACCESS_DENIED = (1142, 1143)
 _THRESHOLDS = (

@@ -23,8 +23,6 @@ from services.store.attribute_records import LOGIN_TESTS
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["ReadinessTests"]
-
 _INTERVAL_SECONDS = 20.0
 _FLEET_INTERVAL_SECONDS = 100.0
 """The interval grows by a second for each cluster, up to this."""

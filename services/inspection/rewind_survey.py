@@ -16,8 +16,6 @@ from services.planning.rejoin.rewind_checks import lasting_obstacles, refused_ch
 from services.policies.features import rewind_features
 from services.policies.polling import login
 
-__all__ = ["rewind_notes"]
-
 _CONNECT_SECONDS = 5.0
 
 

@@ -29,8 +29,6 @@ from services.planning.setup.precautions import precaution_notes
 from services.policies.features import rebuild_features, rewind_features
 from services.policies.polling import login
 
-__all__ = ["SetupPlan", "all_grants", "read_setup", "read_setup_plan"]
-
 _TIMEOUT_SECONDS = 5.0
 _TABLE_ACCESS_DENIED = 1142
 _CREDENTIALS_ROW = f"SELECT 1 FROM ({CREDENTIALS_QUERY}) AS credentials"  # noqa: S608

@@ -17,8 +17,6 @@ from services.monitoring.inventory import Inventory
 from services.mysql.watching.watcher import Watcher
 from services.policies.polling import inventory_policy, login, watch_policy
 
-__all__ = ["survey"]
-
 _LIMIT_SECONDS = 60.0
 _QUERIES_SECONDS = 1.0
 _POLL_SECONDS = 0.01

@@ -2,8 +2,6 @@
 
 from enum import Enum
 
-__all__ = ["Ability", "Feature"]
-
 
 class Feature(str, Enum):
     """An optional feature that needs more privileges than a failover does."""

@@ -9,16 +9,6 @@ from functools import lru_cache
 
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "OUTSIDE_NETWORKS",
-    "endpoint_matches",
-    "hostname_matches",
-    "is_address",
-    "is_allowed",
-    "is_loopback",
-    "match_nothing",
-]
-
 OUTSIDE_NETWORKS = -1
 """The error number of a connection that was not attempted, because its address is not allowed."""
 

@@ -15,8 +15,6 @@ from services.model.keys import NO_KEY, InstanceKey
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-__all__ = ["NO_ADVICE", "Advice", "Command", "Prose", "commands_of", "joined", "merged"]
-
 
 @dataclass(frozen=True, slots=True)
 class Command:

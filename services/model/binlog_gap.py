@@ -16,15 +16,6 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
 
-__all__ = [
-    "binlog_gap",
-    "gap_message",
-    "missing_from_gap",
-    "updates_variable",
-    "why_behind_gap",
-    "without_unlogged_history",
-]
-
 
 def binlog_gap(source: Instance) -> MariadbGtidSet:
     """Return the transactions that a MariaDB server has applied but not logged. Raises GtidSyntaxError."""

@@ -14,22 +14,6 @@ from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.value import Value
 
-__all__ = [
-    "GROUP_CHANNELS",
-    "HOST_BLOCKED",
-    "LOGIN_ERRNOS",
-    "NETWORK_ERRNOS",
-    "NO_TLS",
-    "OFFLINE_ERRNOS",
-    "TOO_MANY_CONNECTIONS",
-    "Channel",
-    "ChannelTls",
-    "ThreadState",
-    "channel_fields",
-    "is_relay_log_error",
-    "is_transient_error",
-]
-
 GROUP_CHANNELS = "group_replication_"
 """The name prefix of Group Replication channels."""
 LOGIN_ERRNOS = frozenset({1045, 1130, 1862, 2061, 3118})

@@ -14,15 +14,6 @@ from typing import Any
 from services.model.instance import Instance
 from services.model.keys import NO_KEY
 
-__all__ = [
-    "CLASSIFIED_FIELDS",
-    "LOCATION_FIELDS",
-    "RULES_BY_QUERY",
-    "ClassificationPolicy",
-    "apply_classification",
-    "merge_classification",
-]
-
 LOCATION_FIELDS = ("data_center", "region", "physical_environment")
 _QUERY_ONLY_FIELDS = (
     "instance_alias",

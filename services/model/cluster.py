@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from services.model.keys import InstanceKey
 from services.model.value import Value
 
-__all__ = ["Cluster", "ClusterIdentity"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterIdentity:

@@ -8,18 +8,6 @@ from typing import NamedTuple
 
 from services.model.value import Value
 
-__all__ = [
-    "DISK_FULL",
-    "WAITING_STATES",
-    "CommitWait",
-    "LockHolder",
-    "StuckCommitDetector",
-    "WaitCause",
-    "WaitingSession",
-    "is_waiting_for_ack",
-]
-
-
 DISK_FULL = "it is waiting for disk space"
 """Ends the error of a poll that hangs because a full disk blocks MariaDB's replica status."""
 

@@ -10,14 +10,6 @@ import re
 
 from services.model.value import Value
 
-__all__ = [
-    "INNODB_BINLOG_SUFFIX",
-    "NO_COORDINATES",
-    "BinlogCoordinates",
-    "IncomparableCoordinatesError",
-    "InvalidCoordinatesError",
-]
-
 _MAX_POSITION = 2**63 - 1
 INNODB_BINLOG_SUFFIX = ".ibb"
 """MariaDB's InnoDB-based binary logs are named ``binlog-000001.ibb``, and most event offsets are 0."""

@@ -12,21 +12,6 @@ from services.model.server_runs import is_same_run
 from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.merging import has_lossless_settings
 
-__all__ = [
-    "STOPPING",
-    "UNMANAGED",
-    "DurabilityPolicy",
-    "has_restarted",
-    "is_about_to_stop",
-    "is_excluded_from_automation",
-    "is_master_in_service",
-    "is_pending_writable",
-    "is_remote",
-    "is_unprotected",
-    "reconnect_loses_relay_log",
-    "why_cannot_acknowledge",
-]
-
 STOPPING = " (stopping)"
 """Ends the reason of a downtime from just before a job stops the server until it has restarted."""
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["one_line"]
-
 _CONTROLS = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029]")
 _GTID_BREAK = re.compile(r",\n(?=[0-9a-f]{8}-)")  # as MySQL prints a set
 

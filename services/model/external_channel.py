@@ -6,8 +6,6 @@ from dataclasses import dataclass
 
 from services.model.keys import InstanceKey
 
-__all__ = ["ExternalChannel", "Filters", "ServerFilters"]
-
 Filters = tuple[tuple[str, str], ...]
 """Replication filters, by their columns in SHOW REPLICA STATUS."""
 

@@ -6,8 +6,6 @@ from services.model.advice import Prose
 from services.model.instance import Instance
 from services.model.rejoin_state import rebuild_advice
 
-__all__ = ["filter_removal_advice", "ignores_only_system_schemas"]
-
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
 _IGNORING = frozenset({"Replicate_Ignore_DB", "Replicate_Ignore_Table", "Replicate_Wild_Ignore_Table"})
 _OF_THE_CHANNEL = {

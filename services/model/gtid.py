@@ -25,8 +25,6 @@ from typing import ClassVar, NamedTuple
 
 from services.model.transactions import Bounds, TransactionSet, bounds_of, intervals_of
 
-__all__ = ["MAX_GNO", "MAX_TEXT_LENGTH", "GtidSet", "GtidSource", "GtidSyntaxError"]
-
 MAX_GNO = 2**63 - 2
 """The highest transaction number that a server accepts in a set."""
 

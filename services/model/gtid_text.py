@@ -6,8 +6,6 @@ from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 
-__all__ = ["format_gtids", "parse_gtids"]
-
 _MAX_SHOWN = 1000
 
 

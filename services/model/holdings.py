@@ -18,18 +18,6 @@ from services.model.log_prefix import LogPrefix
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
 
-__all__ = [
-    "ReplicaTransactions",
-    "authored_by",
-    "empty_set_for",
-    "exclude_originated_on",
-    "executed_by",
-    "has_unapplied_events",
-    "relay_log_caution",
-    "replica_transactions",
-    "start_discards_relay_log",
-]
-
 _ER_READING_BINLOG = 1236  # the requested position is purged, or belongs to a different history
 
 

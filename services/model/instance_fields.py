@@ -13,15 +13,6 @@ from msgspec import structs
 
 from services.model.instance import Instance
 
-__all__ = [
-    "FIELD_NAMES",
-    "Changed",
-    "changed_fields",
-    "comparison_without",
-    "with_changed_fields",
-    "with_fields",
-]
-
 FIELD_NAMES = tuple(field.name for field in fields(Instance))
 
 

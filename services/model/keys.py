@@ -6,8 +6,6 @@ from dataclasses import dataclass
 from functools import lru_cache
 from ipaddress import IPv6Address
 
-__all__ = ["NO_KEY", "InstanceKey", "InvalidInstanceKeyError", "host_and_port", "same_host", "shared_key"]
-
 _MAX_DIGITS = 18
 """The most digits that a port may have. ``int()`` raises an error for strings of thousands of digits."""
 _MIN_IPV6_PORT = 1024

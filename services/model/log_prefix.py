@@ -11,8 +11,6 @@ from typing import ClassVar
 from services.model.coordinates import BinlogCoordinates, IncomparableCoordinatesError
 from services.model.transactions import Bounds, TransactionSet, intervals_of
 
-__all__ = ["LogPrefix"]
-
 _POSITION_BITS = 48
 
 

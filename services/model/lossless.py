@@ -14,8 +14,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 
-__all__ = ["UnsafeSetting", "too_few_acks_warning", "unsafe_settings", "why_not_lossless"]
-
 
 @dataclass(frozen=True, slots=True)
 class UnsafeSetting:

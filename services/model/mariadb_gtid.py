@@ -26,8 +26,6 @@ from typing import ClassVar, NamedTuple
 from services.model.gtid import GtidSyntaxError
 from services.model.transactions import Bounds, TransactionSet, bounds_of, intervals_of
 
-__all__ = ["MAX_SEQUENCE", "MariadbGtidSet", "MariadbSource"]
-
 MAX_SEQUENCE = 2**64 - 1
 _MAX_ID = 2**32 - 1
 _MAX_TEXT_LENGTH = 1024 * 1024

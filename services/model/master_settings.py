@@ -14,17 +14,6 @@ from dataclasses import dataclass
 from enum import Enum
 from operator import ne
 
-__all__ = [
-    "CLOSING_NAMES",
-    "MASTER_SETTINGS",
-    "VARIABLE_NAMES",
-    "Effect",
-    "Setting",
-    "SettingValues",
-    "is_any_closed",
-    "setting_values",
-]
-
 SettingValues = tuple[tuple[str, str], ...]
 """The names and values of a server's settings that differ from `Setting.usual`."""
 

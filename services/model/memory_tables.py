@@ -6,8 +6,6 @@ from dataclasses import dataclass
 
 from services.model.row_changes import TableName
 
-__all__ = ["RECONCILE_MEMORY_TABLES", "MemoryLoss", "MemoryTables", "quoted_table"]
-
 RECONCILE_MEMORY_TABLES = "reconcile-memory-tables"
 
 

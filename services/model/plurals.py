@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-__all__ = ["name_list", "pluralize"]
-
 _MAX_LISTED = 5
 
 

@@ -16,8 +16,6 @@ from services.model.instance_fields import with_fields
 from services.model.progress import Progress, differs_only_in_progress, progress_fields
 from services.model.value import Value
 
-__all__ = ["ChangeLevel", "DeltaReport", "FullReport", "QuietPoll", "Report", "shows_same_state"]
-
 _POLL_STATUS = attrgetter(
     "outcome", "error", "errno", "partial_success", "own_key", "detected_fields", "commit_wait"
 )

@@ -6,8 +6,6 @@ from dataclasses import replace
 
 from services.model.instance import CheckOutcome, Instance
 
-__all__ = ["as_last_seen", "has_timed_out", "is_stalled"]
-
 
 def is_stalled(server: Instance) -> bool:
     """Return whether a server that has been polled accepts logins, but does not finish a poll."""

@@ -15,17 +15,6 @@ from services.model.instance import Instance
 from services.model.instance_fields import comparison_without
 from services.model.value import Value
 
-__all__ = [
-    "MOVING_FIELDS",
-    "POLL_TIME_FIELDS",
-    "ROUTINE_FIELDS",
-    "Progress",
-    "differs_only_in_progress",
-    "has_gone_back",
-    "progress_fields",
-    "progress_of",
-]
-
 
 class _ChannelProgress(Value, frozen=True, array_like=True, gc=False):
     read_coordinates: BinlogCoordinates

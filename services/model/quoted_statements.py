@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["without_passwords"]
-
 _SECRET = re.compile(r"\b(IDENTIFIED|\w*PASSWORD)\b.*", re.IGNORECASE | re.DOTALL)
 
 

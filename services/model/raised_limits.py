@@ -6,15 +6,6 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-__all__ = [
-    "MAX_INCREASE",
-    "RaisedLimit",
-    "format_limits",
-    "next_max_connections",
-    "parse_limits",
-    "with_value",
-]
-
 MAX_INCREASE = 500
 """The most by which ``max_connections`` is raised."""
 _FIRST_INCREASE = 10

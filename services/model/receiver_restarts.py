@@ -12,14 +12,6 @@ from services.model.advice import Advice
 from services.model.instance import Instance
 from services.model.versions import Version
 
-__all__ = [
-    "failed_reconnects",
-    "is_user_unstored",
-    "lacks_stored_login",
-    "may_restart_receiver",
-    "unstored_login_advice",
-]
-
 
 def is_user_unstored(replica: Instance) -> bool:
     """Return whether the channel stores no user, or another one than its IO thread uses."""

@@ -17,30 +17,6 @@ from services.model.tags import INCOMPLETE_COPY
 from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 
-__all__ = [
-    "copy_completion_commands",
-    "describe_needed_logs",
-    "errant_or_extra_gtids",
-    "executed_or_retrieved",
-    "has_unreadable_relay_log",
-    "is_refused_by_source",
-    "is_restored_master",
-    "missing_on_successor",
-    "needs_purged_logs",
-    "purged_logs_advice",
-    "rebuild_advice",
-    "rebuild_command",
-    "rejoin_advice",
-    "reused_gtids",
-    "skipped_transactions",
-    "transactions_missing_on_successor",
-    "unfinished_rebuild_advice",
-    "unsent_transactions",
-    "why_gtid_state_incomplete",
-    "why_not_comparable",
-    "written_with_id_of",
-]
-
 _CANNOT_READ_BINLOG = frozenset({1236, 13114})
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from services.model.value import Value
 
-__all__ = ["DumpThread", "ReportedReplica"]
-
 
 class ReportedReplica(Value, frozen=True, kw_only=True, order=True):
     """A connected replica. Its ids are reliable, but the host and port that it reports may be unreachable."""

@@ -4,19 +4,6 @@ from __future__ import annotations
 
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "MAX_HEAD_BYTES",
-    "LoginRefusedError",
-    "NodeError",
-    "NotLeaderError",
-    "OperationRunningError",
-    "RefusedError",
-    "RequestUnconfirmedError",
-    "UnavailableError",
-    "UnknownClusterError",
-    "UnknownInstanceError",
-]
-
 MAX_HEAD_BYTES = 256 * 1024
 """The limit for the URL and headers. It is large because one URL lists all members of a pool."""
 

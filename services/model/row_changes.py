@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-__all__ = ["COMPUTING_MODES", "Image", "RowChange", "TableName", "Transaction"]
-
 COMPUTING_MODES = {
     "NO_UNSIGNED_SUBTRACTION": 1 << 6,
     "PAD_CHAR_TO_FULL_LENGTH": 1 << 31,

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-__all__ = ["NEW_NAMES", "OLD_NAMES", "SemiSyncNames"]
-
 
 @dataclass(frozen=True, slots=True)
 class SemiSyncNames:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["is_same_run"]
-
 
 def is_same_run(started_at: int, other: int) -> bool:
     """Return whether two start times belong to one run. Two readings of it can differ by a second."""

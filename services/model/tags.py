@@ -18,26 +18,6 @@ from dataclasses import dataclass
 from services.model.keys import InstanceKey
 from services.model.records.registrations import InstanceTag
 
-__all__ = [
-    "EFFECTIVE_TAGS",
-    "EXPOSED_READERS",
-    "FAILED_RECONNECT",
-    "INCOMPLETE_COPY",
-    "INCOMPLETE_REWIND",
-    "MISSING_CHANNEL",
-    "NEEDS_ACCEPT_LOSS",
-    "RAISED_LIMITS",
-    "RETIRED",
-    "SKIPPED_TRANSACTION",
-    "TAG_FIELDS",
-    "UNVERIFIED_TABLES",
-    "InvalidTagError",
-    "TagTerm",
-    "matching_servers",
-    "parse_expression",
-    "parse_term",
-]
-
 INCOMPLETE_COPY = "incomplete-copy"
 INCOMPLETE_REWIND = "incomplete-rewind"
 NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"

@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-__all__ = ["Bounds", "TransactionSet", "bounds_of", "intervals_of"]
-
 Bounds = tuple[int, ...]
 _SENTINEL = 1 << 128  # greater than any bound
 _Set = TypeVar("_Set", bound="TransactionSet")

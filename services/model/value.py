@@ -12,8 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-__all__ = ["Value"]
-
 
 @cache
 def _as_dataclass_fields(kind: type[msgspec.Struct]) -> Any:

@@ -10,8 +10,6 @@ import re
 from dataclasses import dataclass
 from functools import lru_cache, total_ordering
 
-__all__ = ["Version", "flavor"]
-
 _NUMBERS = re.compile(r"[0-9]{1,9}(?:\.[0-9]{1,9}){0,3}(?![0-9])")
 _HANDSHAKE_PREFIX = "5.5.5-"  # MariaDB 10 and 11 put it before their version in the handshake
 

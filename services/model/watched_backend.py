@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from services.model.instance import Instance
 
-__all__ = ["backend_warning"]
-
 
 def backend_warning(server: Instance) -> tuple[str, str]:
     """Return the warning text and the suggested fix for a monitored server that hosts the store."""

@@ -6,8 +6,6 @@ from typing import NamedTuple
 
 from services.model.keys import InstanceKey
 
-__all__ = ["WriterChange"]
-
 
 class WriterChange(NamedTuple):
     cluster_id: str

@@ -7,8 +7,6 @@ from collections.abc import Container, Iterable
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 
-__all__ = ["AnalysisQuota"]
-
 _CLUSTERS_MAX = 4
 
 

@@ -18,8 +18,6 @@ from services.monitoring.inventory import Inventory
 from services.store.attribute_records import CLUSTER_ALIAS
 from services.store.store import Store
 
-__all__ = ["ClusterAliases", "alias_conflicts", "alias_warnings"]
-
 _SAVE_BATCH_SIZE = 50
 
 

@@ -33,8 +33,6 @@ from services.store.clusters import StoredCluster
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["ClusterIdentities", "StoredClusters", "deposed_by_others"]
-
 _RECHECK_SECONDS = 3600.0
 _ATTACH_SECONDS = 30.0
 _log = structlog.get_logger(__name__)

@@ -14,8 +14,6 @@ from services.monitoring.cluster_record_tracker import ClusterRecordTracker
 from services.store.cluster_records import ClusterRecordStore
 from services.store.errors import StoreError, StoreNotUpgradedError
 
-__all__ = ["ClusterRecordSync"]
-
 _RECORDS_PER_WRITE = 100
 _CHARACTERS_PER_WRITE = 200_000  # a raft entry has a size limit
 

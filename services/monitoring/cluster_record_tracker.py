@@ -27,8 +27,6 @@ from services.model.topology.deadlines import Deadlines
 from services.model.topology.tree import Topology
 from services.monitoring.known_instances import KnownInstances
 
-__all__ = ["ClusterRecordTracker"]
-
 _GTID_SECONDS = 60.0
 """The interval for recording a writable master's GTID set. It is also recorded when writes stop."""
 _PENDING_SECONDS = 0.9

@@ -21,8 +21,6 @@ from services.monitoring.inventory import Inventory
 from services.store.durability_records import Records
 from services.store.registrations import RegistrationStore
 
-__all__ = ["CurrentRegistrations", "detected_rules"]
-
 
 def detected_rules(instances: Iterable[Instance], lasting_seconds: float) -> tuple[CandidateRule, ...]:
     """Return the promotion rules found by the configured query, as if they were registered at each poll."""

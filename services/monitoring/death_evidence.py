@@ -10,8 +10,6 @@ from collections.abc import Mapping
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["FailureEvidence"]
-
 _WITNESS_SECONDS = 30.0
 _DISPUTE_SECONDS = 180.0
 """How long a dispute remains valid. The Leader actor renews it while the disagreement persists."""

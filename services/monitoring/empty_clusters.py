@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 from services.model.topology.tree import Topology
 from services.store.clusters import StoredCluster
 
-__all__ = ["EmptyClusters"]
-
 
 @dataclass(slots=True)
 class EmptyClusters:

@@ -10,8 +10,6 @@ from services.model.keys import InstanceKey
 from services.model.tags import FAILED_RECONNECT, TagTerm
 from services.store.tags_and_pools import TagStore
 
-__all__ = ["untag_reconnected"]
-
 _POLL_SECONDS = 2.0
 """A poll that ended this soon after the failure may have begun before the restart."""
 

@@ -11,8 +11,6 @@ from services.analysis import AnalysisCode, Emergency, RecoveryKind
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 
-__all__ = ["FastPollSelector"]
-
 _FAST_POLL_SECONDS = 60.0
 """How long a problem is polled at the fast rate before regular polling resumes."""
 _FINDINGS_MAX = 25

@@ -18,8 +18,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.progress import MOVING_FIELDS
 
-__all__ = ["instance_from_json", "instance_to_json", "lasting_facts"]
-
 _NOT_STORED = frozenset(
     {
         # derived for each snapshot, or timestamps that are valid only within this process

@@ -10,8 +10,6 @@ from services.monitoring.instance_json import instance_to_json, lasting_facts
 from services.store.instances import InstanceStore, KnownInstance
 from services.store.write_behind import WriteBehind
 
-__all__ = ["InstanceWriter"]
-
 _BATCH_SECONDS = 1.0
 _RENEW_SECONDS = 60.0
 """The write interval for volatile fields (positions, GTID sets, lag). Others are written on change."""

@@ -38,8 +38,6 @@ from services.monitoring.poll_pace import PollPace
 from services.monitoring.semi_sync_tracker import SemiSyncTracker
 from services.planning.semi_sync.commit_holders import after_promotion
 
-__all__ = ["Inventory"]
-
 _IGNORED_SECONDS = 60.0
 """The delay before a server with an ignored replication user can be rediscovered and polled again."""
 _ORIGINS_SECONDS = 10.0

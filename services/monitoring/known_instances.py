@@ -17,8 +17,6 @@ from services.model.topology.live_topology import LiveTopology
 from services.model.topology.tree import TreePolicy
 from services.monitoring.poll_changes import partial_failure
 
-__all__ = ["KnownInstances"]
-
 _NO_FAILURE = (CheckOutcome.OK, CheckOutcome.UNKNOWN)
 _SET_BY_DELTAS = attrgetter(
     "is_refusing_connections", "is_unlisted_new", "semi_sync_unbroken", "semi_sync_lapse_end"

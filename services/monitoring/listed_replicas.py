@@ -10,8 +10,6 @@ from services.model.topology.ancestry import was_never_polled
 from services.model.topology.name_table import NameTable
 from services.monitoring.known_instances import KnownInstances
 
-__all__ = ["ListedReplicas"]
-
 _FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS = 10.0, 300.0
 
 

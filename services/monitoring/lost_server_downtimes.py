@@ -18,8 +18,6 @@ from services.model.records.registrations import Downtime
 from services.model.topology.tree import LOST_IN_RECOVERY, Topology
 from services.store.registrations import RegistrationStore
 
-__all__ = ["LOST_SECONDS", "DowntimeChanges", "due_changes", "update_lost_downtimes"]
-
 LOST_SECONDS = 365 * 86400.0
 _RENEW_SECONDS = LOST_SECONDS - 86400.0
 _MIN_AGE_SECONDS = 60.0

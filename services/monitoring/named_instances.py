@@ -20,8 +20,6 @@ from services.monitoring.policy import InventoryPolicy
 from services.monitoring.poll_times import PollTimes
 from services.monitoring.transport.report_exchange import ReportReader
 
-__all__ = ["NamedInstances"]
-
 _DUPLICATES_SECONDS = 60.0
 """The cache lifetime for duplicates. A restart can create one without any change in the topology."""
 _SERVERS_PER_SECOND_OF_PAUSE = 500

@@ -5,8 +5,6 @@ from __future__ import annotations
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["OutcomeMessages"]
-
 
 class OutcomeMessages:
     def __init__(self) -> None:

@@ -25,8 +25,6 @@ from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["OutsideChanges"]
-
 _log = structlog.get_logger(__name__)
 
 

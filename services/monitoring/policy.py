@@ -12,8 +12,6 @@ from services.model.keys import InstanceKey
 from services.model.topology.name_table import NamePolicy
 from services.model.topology.tree import TreePolicy
 
-__all__ = ["MISSED_POLLS", "InventoryPolicy"]
-
 HostFilter = Callable[[InstanceKey], bool]
 UserFilter = Callable[[str], bool]
 

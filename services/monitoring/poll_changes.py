@@ -9,15 +9,6 @@ from services.model.advice import Advice
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "Changes",
-    "confirming_polls",
-    "has_changed_state",
-    "has_just_failed",
-    "partial_failure",
-    "privileges_message",
-]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Changes:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 
-__all__ = ["NOTICEABLE_SLOWDOWN", "PollPace"]
-
 HOLD_SECONDS = 0.5
 """How long routine work waits for a failover. Most have ended by then."""
 _HOLD_SECONDS_MAX = 1.5

@@ -9,8 +9,6 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 
-__all__ = ["PollPriorities", "poll_priorities"]
-
 _EXEMPT_MAX = 200
 """In a mass failure, exempting every cluster in trouble would overload the probes again."""
 _WAITING_FOR_REPLICA = frozenset({AnalysisCode.COMMITS_BLOCKED, AnalysisCode.UNPROTECTED_MASTER})

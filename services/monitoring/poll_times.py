@@ -14,8 +14,6 @@ from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.policy import MISSED_POLLS, InventoryPolicy
 
-__all__ = ["PollTimes"]
-
 _FIRST_POLL_SECONDS = 15.0
 _AWAITED_CACHE_SECONDS = 0.5
 _MAX_LISTED = 20

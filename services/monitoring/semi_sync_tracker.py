@@ -22,8 +22,6 @@ from services.planning.semi_sync.commit_holders import (
     without_stored_bounds,
 )
 
-__all__ = ["SemiSyncTracker"]
-
 _EARLY_POLLS_SECONDS = 60.0
 _EARLY_CLUSTERS_MAX = 10
 """Only this many recently changed clusters get early polls, so a mass failure cannot delay regular polls."""

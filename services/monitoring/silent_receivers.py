@@ -7,8 +7,6 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 
-__all__ = ["SilentReceivers"]
-
 _MIN_SECONDS = 3
 
 

@@ -34,8 +34,6 @@ from services.store.errors import StoreError
 from services.store.exposures import read_exposures
 from services.store.store import Store
 
-__all__ = ["StoreSync"]
-
 _log = structlog.get_logger(__name__)
 _UNROUTED_SECONDS = 10.0
 """How long the gateway's report of unrouted servers holds. It is repeated while there are any."""

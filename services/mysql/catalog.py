@@ -17,16 +17,6 @@ from services.mysql.literals import quoted_file
 from services.mysql.privileges import SHOW_GRANTS, is_granted, sees_all_tables
 from services.planning.rejoin.copy_checks import Catalog
 
-__all__ = [
-    "IN_USER_SCHEMA",
-    "SCHEMA_QUERIES",
-    "is_known_empty",
-    "read_catalog",
-    "read_emptied_tables",
-    "read_nontransactional_tables",
-    "user_schemas",
-]
-
 SCHEMA_QUERIES = (SHOW_GRANTS, "SHOW DATABASES")
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "information_schema", "performance_schema"})
 IN_USER_SCHEMA = f"TABLE_SCHEMA NOT IN {tuple(sorted(_SYSTEM_SCHEMAS))}"

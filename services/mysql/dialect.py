@@ -16,8 +16,6 @@ from services.model.versions import Version
 from services.mysql.channels.channel_options import CHANNEL_OPTIONS
 from services.mysql.literals import is_quotable
 
-__all__ = ["DIALECTS", "Dialect", "dialect_for", "modern_column_name", "modern_columns"]
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Dialect:

@@ -16,23 +16,6 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.privileges import MYSQL_READS, required_privilege
 
-__all__ = [
-    "ACCOUNT_BLOCKED",
-    "AUTHENTICATION_FAILED",
-    "CERTIFICATE_REFUSED",
-    "CLEARTEXT_REFUSED",
-    "TLS_FAILED",
-    "UNCONVERTIBLE_TEXT",
-    "ConnectError",
-    "LostError",
-    "MySQLError",
-    "StatementError",
-    "advice_for",
-    "connect_outcome",
-    "is_login_refused",
-    "secret_statement",
-]
-
 CERTIFICATE_REFUSED = "certificate verify failed"
 """OpenSSL's text, which is all that the driver passes on."""
 TLS_FAILED = 2026  # CR_SSL_CONNECTION_ERROR

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["is_quotable", "quoted_file", "quoted_host", "quoted_text"]
-
 _HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
 
 

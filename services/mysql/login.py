@@ -9,8 +9,6 @@ from services.host.tls_files import current_context, local_path
 from services.model.addresses import endpoint_matches
 from services.model.keys import InstanceKey
 
-__all__ = ["HostAccount", "Login", "TlsFiles", "tls_context"]
-
 _prefers_second: set[tuple[InstanceKey, str]] = set()
 """The servers and users whose second password worked last. Failed logins can lock an account."""
 

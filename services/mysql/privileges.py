@@ -16,24 +16,6 @@ from services.model.abilities import Ability, Feature
 from services.model.versions import Version
 from services.mysql.literals import quoted_text
 
-__all__ = [
-    "MARIADB_PRIVILEGES",
-    "MYSQL_57_PRIVILEGES",
-    "MYSQL_PRIVILEGES",
-    "MYSQL_READS",
-    "PASSWORD_PLACEHOLDER",
-    "SHOW_GRANTS",
-    "MissingPrivileges",
-    "Privilege",
-    "account_of",
-    "is_granted",
-    "missing_feature_privileges",
-    "missing_privileges",
-    "new_server_statements",
-    "required_privilege",
-    "sees_all_tables",
-]
-
 SHOW_GRANTS = "SHOW GRANTS"
 PASSWORD_PLACEHOLDER = "<PASSWORD>"  # noqa: S105
 _INSTALL_CLONE = (

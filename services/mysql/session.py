@@ -42,8 +42,6 @@ from services.mysql.protocol.admin_port import AdminPort
 from services.mysql.protocol.column_values import flag
 from services.mysql.protocol.session_state import OWN_SQL_MODE
 
-__all__ = ["FencedSession", "LeaderLease", "LeaseEndedError", "NewerTermError"]
-
 _NEWER_TERMS_CHECKED = 64
 _HELD_BY_RIVAL, _HELD_BY_US = -1, -2
 _KEEP_ALIVE_SECONDS = 0.3

@@ -10,8 +10,6 @@ from pathlib import Path
 from services.config import Settings
 from services.host.tls_files import file_stamp
 
-__all__ = ["expiring_certificates", "expiry_times"]
-
 _WARN_SECONDS = 14 * 86_400
 _PREFIXES = ("", "Raft", "MySQLTopology", "MySQLOrchestrator", "Consul", "Etcd")
 _KEYS = (

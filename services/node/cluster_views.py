@@ -14,8 +14,6 @@ from services.model.request_errors import UnknownInstanceError
 from services.model.topology.tree import Cluster, Topology
 from services.monitoring.inventory import Inventory
 
-__all__ = ["build_view", "view_of"]
-
 
 def view_of(inventory: Inventory, key: InstanceKey, others: tuple[InstanceKey, ...] = ()) -> ClusterView:
     """Return a server's cluster with its current findings. Raises UnknownInstanceError.

@@ -38,8 +38,6 @@ from services.store.database import Database
 from services.store.schema import NODES
 from services.store.store import Store
 
-__all__ = ["back_up", "recover_raft", "restore"]
-
 _FULL_COPY_SECONDS = 600.0
 _HEARTBEATS_SECONDS = 2.5
 

@@ -11,8 +11,6 @@ from collections.abc import Iterable
 
 from services.model.keys import InstanceKey
 
-__all__ = ["DISCOVERED_QUERY", "decode_discovered", "encode_discovered"]
-
 DISCOVERED_QUERY = json.dumps({"ask": "found"}).encode()
 
 _CHARACTERS_MAX = 12_000  # size limit of a reply; remaining servers go in the next reply

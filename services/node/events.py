@@ -9,8 +9,6 @@ from dataclasses import dataclass
 from services.host.timeouts import wait_for
 from services.model.keys import NO_KEY, InstanceKey
 
-__all__ = ["Event", "EventLog"]
-
 _EVENTS_KEPT = 1000
 
 

@@ -14,8 +14,6 @@ from services.model.plurals import name_list
 from services.monitoring.inventory import Inventory
 from services.policies.features import REJOINING_POLICIES, rebuild_features, rewind_features
 
-__all__ = ["missing_feature_grants"]
-
 _ACCOUNT = "the account of MySQLTopologyUser"
 
 

@@ -23,8 +23,6 @@ from services.node.verdicts import may_act, remedy_checker, running_changes, ver
 from services.recovery.failover.outlook import RecoveryBlockers, build_outlook
 from services.recovery.failover.outlooks import OutlookCache
 
-__all__ = ["FindingLog"]
-
 SETTLE_SECONDS = 3.0
 """How long a finding must be present or absent before that is logged, unless it is a master's failure."""
 _REVISIT_SECONDS = 30.0

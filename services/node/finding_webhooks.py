@@ -16,8 +16,6 @@ from services.model.records.recoveries import ReportEvent
 from services.model.topology.tree import Cluster
 from services.policies.integrations import webhook_policy
 
-__all__ = ["FindingWebhooks"]
-
 
 class FindingWebhooks:
     """Sends only on the leader, and only with ``WebhookFindings``."""

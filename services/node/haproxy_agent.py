@@ -30,8 +30,6 @@ from services.model.keys import InstanceKey
 from services.model.writer_change import WriterChange
 from services.node.interface import Node
 
-__all__ = ["HAProxyAgent"]
-
 _REQUEST_BYTES = 512
 _REQUEST_SECONDS = 1.0
 _CONNECTIONS_MAX = 48_000

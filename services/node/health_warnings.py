@@ -23,8 +23,6 @@ from services.node.feature_grants import missing_feature_grants
 from services.node.security_review import access_weaknesses
 from services.policies.polling import watch_policy
 
-__all__ = ["CHECKS", "Check", "access_warnings", "collect_warnings", "unpolled_keys", "unpolled_servers"]
-
 Check = Callable[[Inventory, Settings, float], Iterable[str]]
 """A health check. It takes the inventory, the current settings, and the current ``time.monotonic`` value."""
 _NAMED_MAX = 3

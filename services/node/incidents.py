@@ -29,8 +29,6 @@ from services.store.incidents import (
 )
 from services.store.store import Store
 
-__all__ = ["IncidentReporter", "build_incidents"]
-
 _PERIOD_SECONDS = 60.0
 _FOLLOW_SECONDS = 2.0
 _FOLLOWED_SECONDS = 7 * 86400.0

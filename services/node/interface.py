@@ -32,8 +32,6 @@ from services.registrations.request import Request
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["Node"]
-
 T = TypeVar("T")
 
 

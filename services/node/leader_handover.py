@@ -32,8 +32,6 @@ from services.planning.semi_sync.waiting_commits import (
 )
 from services.recovery.reason_events import NotRecovered
 
-__all__ = ["LeaderHandover"]
-
 _REMIND_SECONDS = 0.9  # interval for repeating unresolved problems to the Leader
 _REMIND_IDLE_SECONDS = 10.0  # the interval once a failure is this old and the Leader can do nothing more
 _REGISTERED_SECONDS = 1.5

@@ -15,8 +15,6 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.store.audit import AuditStore
 
-__all__ = ["LogForwarder"]
-
 SYSLOG = "/dev/log"
 _INFO_OF_DAEMON = 3 * 8 + 6
 _SYSLOG_BYTES = 8000

@@ -11,8 +11,6 @@ from services.leadership.forwarding.tls import peer_tls_context
 from services.model.request_errors import NodeError
 from services.store.nodes import NodeRow
 
-__all__ = ["SecondLeaderDetector"]
-
 _ASK_SECONDS = 1.0
 _ASKED_MAX = 16
 

@@ -16,8 +16,6 @@ from services.planning.failover.loss import estimate_loss
 from services.planning.frozen_cluster import acknowledges
 from services.planning.step_kinds import StepKind
 
-__all__ = ["LossEstimate", "detection_seconds", "lost_by", "outage_seconds"]
-
 # The recovery has ended by then, so the comparison is stored only as a line of its audit trail.
 _FOUND_ON_RETURN = re.compile(
     r"is deposed and reachable again: .*?it has (\d+) transactions? that \S+ lacks: ([^;]+)"

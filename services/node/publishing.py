@@ -23,8 +23,6 @@ from services.policies.polling import login
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["Publishing"]
-
 _CONFIRM_SECONDS = 1.5
 
 

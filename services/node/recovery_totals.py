@@ -15,8 +15,6 @@ from services.store.ended_recoveries import EndedRecovery, ended_recoveries
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["RecoveryTotals", "stage_durations"]
-
 
 def _result_label(is_successful: bool) -> str:
     return SUCCEEDED if is_successful else FAILED

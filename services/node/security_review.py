@@ -12,8 +12,6 @@ from services.model.addresses import is_loopback
 from services.model.instance import Instance
 from services.model.plurals import name_list
 
-__all__ = ["Weakness", "access_weaknesses", "review_security"]
-
 _FOLDER = "/etc/orchestray"
 _READS = "may read the topology, the audit and the output of hooks"
 _NETWORK = ("10.0.0.0/24",)

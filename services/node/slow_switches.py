@@ -11,8 +11,6 @@ from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Re
 from services.planning.operations.kinds import kind_of
 from services.store.store import Store
 
-__all__ = ["is_switch", "read_slow_switches"]
-
 _SWITCH_SECONDS = 3
 
 

@@ -10,8 +10,6 @@ from urllib.parse import quote
 from services.config import ConfigurationError, Settings
 from services.config.rules import check_multi_auth_user
 
-__all__ = ["refuse_changed_driver", "refuse_moved_member", "refuse_unsupported", "refuse_unusable_raft_files"]
-
 
 def refuse_unsupported(settings: Settings) -> None:
     """Reject settings for unsupported features, which would be dangerous to ignore.

@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 from services.leadership.raft.status import MemberStatus
 from services.model.node_fault import NodeFault
 
-__all__ = ["LeaderInfo", "NodeIdentity", "NodeStatus", "vital_host"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeIdentity:

@@ -27,15 +27,6 @@ from services.recovery.failover.outlook import Effect, Outlook, RecoveryBlockers
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = [
-    "may_act",
-    "read_stored_blockers",
-    "remedy_checker",
-    "running_changes",
-    "survey_verdict",
-    "verdict_of",
-]
-
 
 async def read_stored_blockers(store: Store) -> RecoveryBlockers:
     """Read the recoveries and switches that could block a recovery, or the error of the store."""

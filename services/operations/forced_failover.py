@@ -22,8 +22,6 @@ from services.planning.plan import Plan, Refusal
 from services.recovery.coordinator import Coordinator
 from services.recovery.recovery_change import RecoveryRequest
 
-__all__ = ["is_failover", "rehearse_forced_failover", "replace_dead_master"]
-
 _ATTEMPTS = 5
 """The number of attempts. Each one may collide with an automatic recovery that is being refused."""
 

@@ -18,8 +18,6 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession, LeaseEndedError
 from services.store.errors import StoreError
 
-__all__ = ["OldConnections", "handle_old_connections"]
-
 _STEP = "close-connections"
 _PROXY_SECONDS = 0.7
 """Without held replies, HAProxy needs this long to close its own connections."""

@@ -40,16 +40,6 @@ from services.policies.operations import operation_policy
 from services.store.recoveries import RecoveryOutcome
 from services.store.store import Store
 
-__all__ = [
-    "AlreadyDoneError",
-    "OperationChange",
-    "ViewOf",
-    "conclusion_of",
-    "hooks_before",
-    "load_former_channels",
-    "resume_operation",
-]
-
 ViewOf = Callable[[tuple[InstanceKey, ...]], Awaitable[ClusterView]]
 """Polls the request's server, its replicas and the given servers, then returns a view of its cluster."""
 _HOOKS_BEFORE = {

@@ -17,16 +17,6 @@ from services.planning.plan import Plan, Step
 from services.planning.step_kinds import StepKind
 from services.store.journal import OpenRecovery
 
-__all__ = [
-    "REQUEST_KIND",
-    "OperationProgress",
-    "StepProgress",
-    "StepState",
-    "progress_of",
-    "request_entry",
-    "requested_by",
-]
-
 REQUEST_KIND = "request"
 """The kind of the first journal entry, which holds the requester and the planned steps."""
 

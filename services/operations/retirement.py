@@ -15,8 +15,6 @@ from services.model.request_errors import NodeError, UnknownInstanceError
 from services.model.tags import RETIRED
 from services.registrations.own_downtimes import end_downtime
 
-__all__ = ["forget_retired"]
-
 
 async def forget_retired(runner: ChangeRunner, key: InstanceKey) -> None:
     """Tag and forget a server. Call it while the journal is open, so that after a crash the next leader does.

@@ -38,8 +38,6 @@ from services.policies.recovery import promotion_policy
 from services.recovery.coordinator import Coordinator
 from services.store.errors import StoreError
 
-__all__ = ["OperationService"]
-
 _LOCK_SECONDS = 5.0
 """How long an operation waits for the cluster lock before it is refused."""
 _POLL_SECONDS = 0.05

@@ -13,8 +13,6 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.planning.operations.kinds import Hooks, kind_of
 from services.planning.plan import Plan
 
-__all__ = ["takeover_hook_context", "takeover_hook_result"]
-
 
 def takeover_hook_context(plan: Plan, view: ClusterView, *, uid: str, hostname: str) -> HookContext:
     """Describe a takeover to hooks as orchestrator does: as a DeadMaster failure caused by a command."""

@@ -21,8 +21,6 @@ from services.model.log_prefix import LogPrefix
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy, promotion_bans, replicates_by_gtid
 
-__all__ = ["Candidate", "StallReason", "assess"]
-
 
 class StallReason(Enum):
     """The reason why a replica is not applying its relay log."""

@@ -18,20 +18,6 @@ from services.model.rejoin_state import rebuild_advice
 from services.model.transactions import TransactionSet
 from services.model.versions import Version
 
-__all__ = [
-    "GtidGap",
-    "ReplicationPolicy",
-    "is_older",
-    "keeps_relay_log",
-    "uses_gtid",
-    "why_cannot_auto_position",
-    "why_cannot_follow",
-    "why_cannot_follow_successor",
-    "why_purged",
-    "why_settings_incompatible",
-    "why_would_skip",
-]
-
 _FORMATS = ("STATEMENT", "MIXED", "ROW")
 
 

@@ -11,32 +11,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DelayOptions, RelayLogOptions, SemiSyncOptions, Threads
 
-__all__ = [
-    "change_credentials",
-    "delay",
-    "detach",
-    "disable_source_step",
-    "reattach",
-    "reset",
-    "reset_notes",
-    "restart",
-    "running_threads",
-    "semi_sync_replica_off",
-    "semi_sync_source_off",
-    "semi_sync_source_on",
-    "set_replica_semi_sync",
-    "set_semi_sync_replica",
-    "start",
-    "stop",
-    "stop_after_relay_log",
-    "threads_to_keep",
-    "why_not_delay",
-    "why_not_detach",
-    "why_not_reattach",
-    "why_not_replica",
-    "why_not_start",
-]
-
 _Steps = tuple[Step, ...]
 
 

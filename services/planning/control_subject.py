@@ -11,8 +11,6 @@ from services.model.keys import InstanceKey
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["ControlPolicy", "Subject", "step"]
-
 _NUMBER = re.compile(r"[0-9]{1,18}")
 
 

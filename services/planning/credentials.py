@@ -6,8 +6,6 @@ from collections.abc import Iterable
 
 from services.model.instance import Instance
 
-__all__ = ["CREDENTIALS_QUERY", "CREDENTIALS_TABLE", "credentials_fix", "row_statement", "table_statements"]
-
 CREDENTIALS_TABLE = "meta.replication"
 CREDENTIALS_QUERY = f"SELECT user, password FROM {CREDENTIALS_TABLE}"  # noqa: S608
 _COLUMNS = "user VARCHAR(80) PRIMARY KEY, password VARCHAR(80)"

@@ -19,16 +19,6 @@ from services.model.topology.merging import has_lossless_settings
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.fitness import why_closed
 
-__all__ = [
-    "PromotionPolicy",
-    "promotion_bans",
-    "promotion_rule_rank",
-    "replicates_by_gtid",
-    "restrict_to_co_master",
-    "tolerates_filters",
-    "why_too_far_behind",
-]
-
 _RULES = ("must", "prefer", "neutral", "prefer_not", "must_not")
 
 

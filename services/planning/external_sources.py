@@ -13,15 +13,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions
 
-__all__ = [
-    "attach_external_steps",
-    "detach_external_steps",
-    "move_warnings",
-    "source_names",
-    "why_filters_would_return",
-    "why_not_movable",
-]
-
 _PLAIN_REMOVAL = ExternalOptions()
 
 

@@ -13,20 +13,6 @@ from services.model.master_settings import MASTER_SETTINGS, Effect, Setting, Set
 from services.model.plurals import name_list
 from services.model.versions import Version
 
-__all__ = [
-    "Mismatch",
-    "blocked_hosts_advice",
-    "closed_advice",
-    "closed_warning",
-    "drawbacks",
-    "is_closed",
-    "is_last_resort",
-    "is_offline",
-    "mismatches",
-    "why_closed",
-    "why_unrouted",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class Mismatch:

@@ -9,16 +9,6 @@ from services.model.instance import Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "FrozenCluster",
-    "acknowledges",
-    "indirect_replicas",
-    "is_receiving",
-    "is_stop_deferred",
-    "was_never_seen",
-    "with_recorded_semi_sync",
-]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FrozenCluster:

@@ -6,8 +6,6 @@ from collections.abc import Iterable
 
 from services.model.instance import Instance
 
-__all__ = ["shell_warning"]
-
 _REPLICA_SET_ACCOUNT = "mysql_innodb_rs_"
 """MySQL Shell gives each member such an account. Its metadata schema could be seen only with a grant."""
 

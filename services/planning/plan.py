@@ -14,22 +14,6 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, StepOptions, Threads
 
-__all__ = [
-    "PLAN_CHANGED",
-    "Cause",
-    "FailoverPlan",
-    "Plan",
-    "RankingEntry",
-    "Refusal",
-    "RefusalCode",
-    "SemiSync",
-    "Step",
-    "StepList",
-    "in_sequence",
-    "point_of_no_return",
-    "stages_of",
-]
-
 _SUMMARY_STEPS = 5
 PLAN_CHANGED = "the topology has changed since this was planned, and nothing was done: plan it again"
 _Options = TypeVar("_Options", bound=StepOptions)

@@ -26,8 +26,6 @@ from services.planning.fitness import drawbacks, is_last_resort, mismatches, why
 from services.planning.plan import RankingEntry
 from services.planning.unlogged_successor import why_logs_needed
 
-__all__ = ["PromotionOption", "may_run_applier", "rank"]
-
 _SIMILAR_LAG_SECONDS = 2
 
 

@@ -7,8 +7,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterKind, WriteState
 
-__all__ = ["made_writable_note", "stays_read_only_note"]
-
 
 def stays_read_only_note(master: Instance, successor: InstanceKey) -> str:
     is_fed = master.is_standby or (

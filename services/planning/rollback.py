@@ -11,8 +11,6 @@ from services.planning.plan import Step, stages_of
 from services.planning.step_kinds import StepKind, Undo
 from services.planning.step_options import ApplierOptions, MoveOptions
 
-__all__ = ["plan_rollback"]
-
 _OPPOSITE_MOVE = {
     StepKind.MOVE: StepKind.MOVE,
     StepKind.MOVE_BELOW: StepKind.MOVE_UP,

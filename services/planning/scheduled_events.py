@@ -15,8 +15,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import EventOptions
 
-__all__ = ["enable_events_steps", "events_warning", "start_scheduler_steps", "stop_scheduler_steps"]
-
 
 def enable_events_steps(old: Instance, new: Instance, policy: DurabilityPolicy) -> tuple[Step, ...]:
     """Plan to enable the events on the new master. This must run last, when the new master can commit."""

@@ -35,8 +35,6 @@ from services.planning.step_options import (
     TakeoverOptions,
 )
 
-__all__ = ["FOLLOWING", "KINDS_BY_NAME", "MOVING", "NOT_REPEATED", "StepKind", "Undo"]
-
 _REPLICATION = (Ability.REPLICATION,)
 
 

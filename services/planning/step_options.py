@@ -22,34 +22,6 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.scheduled_event import ScheduledEvent
 
-__all__ = [
-    "NO_OPTIONS",
-    "ApplierOptions",
-    "AwaitOptions",
-    "BlockedOptions",
-    "CopyOptions",
-    "DelayOptions",
-    "DurabilityOptions",
-    "EventOptions",
-    "ExternalOptions",
-    "KillOptions",
-    "MoveOptions",
-    "NoOptions",
-    "OldMasterOptions",
-    "PurgeOptions",
-    "ReadOnlyOptions",
-    "RefetchOptions",
-    "RejoinOptions",
-    "RelayLogOptions",
-    "RepointOptions",
-    "RewindOptions",
-    "SemiSyncOptions",
-    "StepOptions",
-    "SwitchOptions",
-    "TakeoverOptions",
-    "Threads",
-]
-
 
 class Threads(str, Enum):
     """The replication threads that run after a step has changed a channel."""

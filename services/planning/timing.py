@@ -7,8 +7,6 @@ from dataclasses import dataclass
 
 from services.model.backoff import Backoff
 
-__all__ = ["Timing"]
-
 
 @dataclass(frozen=True, slots=True)
 class Timing:

@@ -17,8 +17,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
 
-__all__ = ["cut_off_reasons", "cut_off_stages", "starved_replicas", "why_logs_needed"]
-
 
 def starved_replicas(successor: Instance, master: Instance, cluster: Iterable[Instance]) -> list[Instance]:
     """Return the successor's own replicas if it does not log. A co-master has written what is missing."""

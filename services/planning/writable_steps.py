@@ -9,8 +9,6 @@ from services.model.keys import InstanceKey
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["group_primary_step", "writable_step"]
-
 
 def writable_step(gate: WriteDecision, what: str, *, is_switch: bool = False, **more: Any) -> Step:
     """Create the step that makes the server writable. A switch first sets the old master read-only."""

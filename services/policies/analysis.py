@@ -22,8 +22,6 @@ from services.model.topology.tree import TreePolicy
 from services.planning.compatibility import ReplicationPolicy
 from services.policies.logins import login
 
-__all__ = ["analysis_policy", "durability_policy", "render_policy", "replication_policy", "tree_policy"]
-
 
 def render_policy(settings: Settings) -> RenderPolicy:
     lag_seconds = settings.ReasonableMaintenanceReplicationLagSeconds

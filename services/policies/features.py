@@ -5,8 +5,6 @@ from __future__ import annotations
 from services.config import Settings
 from services.model.abilities import Feature
 
-__all__ = ["REJOINING_POLICIES", "rebuild_features", "rewind_features"]
-
 REJOINING_POLICIES = ("auto", "rebuild")
 
 

@@ -12,8 +12,6 @@ from services.integrations.publish.key_values import KeyValueStore, StoreTls
 from services.integrations.publish.webhooks import WebhookPolicy
 from services.integrations.publish.zookeeper import ZooKeeper
 
-__all__ = ["key_value_stores", "publishes_masters", "routes_reads", "webhook_policy"]
-
 
 def publishes_masters(settings: Settings) -> bool:
     return (

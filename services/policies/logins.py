@@ -6,8 +6,6 @@ from services.config import Settings
 from services.config.values import Secret
 from services.mysql.login import HostAccount, Login, TlsFiles
 
-__all__ = ["login"]
-
 
 def login(settings: Settings) -> Login:
     """Return the credentials and TLS settings for connecting to topology servers."""

@@ -11,8 +11,6 @@ from services.planning.operations.takeover import TakeoverPolicy
 from services.policies.analysis import replication_policy
 from services.policies.recovery import promotion_policy
 
-__all__ = ["operation_policy"]
-
 
 def operation_policy(
     settings: EffectiveSettings, name: str, deposed: frozenset[InstanceKey] = frozenset()

@@ -12,8 +12,6 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.timing import Timing
 from services.policies.analysis import durability_policy
 
-__all__ = ["hook_policy", "promotion_policy", "timing"]
-
 _SECRETS = tuple(name for name, entry in KEYS.items() if entry.is_secret)
 
 

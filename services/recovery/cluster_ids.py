@@ -26,8 +26,6 @@ from services.store.clusters import StoredCluster
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["ClusterIds", "NoClusterIdError"]
-
 _DISCOVERY_POLLS = 2
 """The number of poll intervals that a recovery waits, because a replica is unknown until it is polled."""
 _BEING_REGISTERED = NoRecoveryReason("identity", "the cluster is being registered", is_news=False)

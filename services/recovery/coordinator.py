@@ -48,8 +48,6 @@ from services.recovery.silent_master.silent_masters import SilentMasters
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["Coordinator", "Observer"]
-
 _SUSPEND_SECONDS = 600.0
 _EXIT_SECONDS = 15.0
 

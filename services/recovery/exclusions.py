@@ -18,8 +18,6 @@ from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster
 from services.model.watched_backend import backend_warning
 
-__all__ = ["exclusions"]
-
 _FILTERS = {
     RecoveryKind.DEAD_INTERMEDIATE_MASTER: "RecoverIntermediateMasterClusterFilters",
     RecoveryKind.DEAD_GROUP_MEMBER: "RecoverIntermediateMasterClusterFilters",

@@ -29,8 +29,6 @@ from services.recovery.preconditions import RECOVERED_CODES
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["Detections", "build_analysis_entry"]
-
 _STORE_DELAY_SECONDS = 0.5
 _MIN_DURATION_SECONDS = 1.0
 """The minimum duration of a non-urgent failure. It equals orchestrator's interval between analyses."""

@@ -30,8 +30,6 @@ from services.recovery.exclusions import exclusions
 from services.recovery.failover.unusable_masters import why_not_replace
 from services.store.registrations import RegistrationStore
 
-__all__ = ["AWAITS_POLL", "RECOVERED_CODES", "Preconditions", "repair_backoff_key"]
-
 RECOVERED_CODES = frozenset({"DeadMaster", "DeadMasterAndSomeReplicas"})
 """Analysis codes that start a recovery."""
 

@@ -15,8 +15,6 @@ from services.model.advice import Advice
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 
-__all__ = ["NotRecovered", "ReasonEvents"]
-
 NotRecovered = tuple[tuple[InstanceKey, Advice], ...]
 """The failed servers that are not being recovered, each with the reason."""
 

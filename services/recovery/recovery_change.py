@@ -33,8 +33,6 @@ from services.recovery.start_queue import StartQueue, Urgency
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryOutcome
 
-__all__ = ["RecoveryChange", "RecoveryContext", "RecoveryRequest", "build_outcome"]
-
 _RECHECK_AFTER_SECONDS = 1.0
 """If the hooks take longer than this, the failed server is rechecked, because it may have come back."""
 _log = structlog.get_logger(__name__)

@@ -17,8 +17,6 @@ from services.planning.operations.kinds import Driver, names_run_by
 from services.recovery.recovery_change import RecoveryContext
 from services.store.errors import StoreError
 
-__all__ = ["Resumption"]
-
 _log = structlog.get_logger(__name__)
 
 

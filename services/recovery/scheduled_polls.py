@@ -11,8 +11,6 @@ from services.changes.cluster_view import ClusterView
 from services.recovery.preconditions import AWAITS_POLL
 from services.recovery.recovery_change import RecoveryContext
 
-__all__ = ["ScheduledPolls"]
-
 _POLL_PAUSE_SECONDS = (0.02, 1.0)
 """The minimum and maximum interval between polls during a hold-down period."""
 

@@ -22,8 +22,6 @@ from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import FailoverPlan
 from services.policies.recovery import promotion_policy
 
-__all__ = ["StartQueue", "Urgency", "failover_urgency"]
-
 _SLOTS = 6
 _SLICE_SECONDS = 0.25
 

@@ -10,8 +10,6 @@ from services.host.times import add_seconds
 from services.registrations.request import Request, RequestContext, checked_word
 from services.store.attribute_records import TOKEN_REVOCATIONS
 
-__all__ = ["AuditRequest", "RevokeTokens", "UseToken"]
-
 _CLOCK_SKEW_SECONDS = 3600
 """How long a used token is remembered after it expires, to allow for clock skew between nodes."""
 

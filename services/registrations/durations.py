@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["InvalidDurationError", "parse_duration_seconds"]
-
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 _DURATION = re.compile(r"([0-9]{1,9})([smhdw])")
 _LONGEST_SECONDS = 100 * 366 * 86_400

@@ -10,8 +10,6 @@ from services.model.request_errors import RefusedError
 from services.registrations.request import AGREED_CHARACTERS_MAX, Request, RequestContext
 from services.store.orchestrator_rows import Tables, convert_tables
 
-__all__ = ["Import"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Import(Request[tuple[dict[str, int], dict[str, int]]]):

@@ -12,8 +12,6 @@ from services.model.topology.tree import LOST_IN_RECOVERY
 from services.monitoring.lost_server_downtimes import LOST_SECONDS
 from services.store.registrations import RegistrationStore
 
-__all__ = ["begin_downtime", "end_downtime", "register_downtimes"]
-
 
 async def register_downtimes(
     registrations: RegistrationStore,

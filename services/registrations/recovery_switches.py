@@ -9,8 +9,6 @@ from services.host.times import add_seconds
 from services.model.records.registrations import RecoveriesDisabled
 from services.registrations.request import Request, RequestContext, checked_name, checked_text
 
-__all__ = ["SwitchRecoveriesOff", "SwitchRecoveriesOn"]
-
 
 def _scope(cluster: str) -> str:
     return f"of cluster {cluster}" if cluster else "of all clusters"

@@ -14,17 +14,6 @@ from services.model.request_errors import RefusedError
 from services.store.schema import LONGEST_NAME, LONGEST_TEXT, LONGEST_WORD
 from services.store.store import Store
 
-__all__ = [
-    "AGREED_CHARACTERS_MAX",
-    "Request",
-    "RequestContext",
-    "checked_host",
-    "checked_key",
-    "checked_name",
-    "checked_text",
-    "checked_word",
-]
-
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 

@@ -16,18 +16,6 @@ from services.registrations.request import (
     checked_text,
 )
 
-__all__ = [
-    "DEFAULT_SECONDS",
-    "BeginDowntime",
-    "BeginMaintenance",
-    "DeregisterUnresolve",
-    "EndDowntime",
-    "EndMaintenance",
-    "EndMaintenanceById",
-    "RegisterCandidate",
-    "RegisterUnresolve",
-]
-
 DEFAULT_SECONDS = 600
 """The duration of maintenance, and the default duration of a downtime."""
 

@@ -21,8 +21,6 @@ from services.registrations.request import (
 )
 from services.store.attribute_records import is_own_attribute
 
-__all__ = ["PutAttribute", "PutTag", "RemoveTag", "SetClusterAlias", "SubmitPool"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PutTag(Request[None]):

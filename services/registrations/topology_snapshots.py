@@ -13,8 +13,6 @@ from services.model.topology.tree import Topology
 from services.policies.analysis import render_policy
 from services.registrations.request import AGREED_CHARACTERS_MAX, Request, RequestContext, checked_key
 
-__all__ = ["PeriodicSnapshots", "SnapshotCluster", "snapshot_requests"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotCluster(Request[None]):

@@ -21,8 +21,6 @@ from services.planning.operations.result import OperationResult
 from services.registrations.servers import BeginDowntime, EndDowntime
 from services.routine.healing_pauses import is_healing_paused
 
-__all__ = ["await_readers", "retire"]
-
 _NOTICE_SECONDS = 3.0
 """How long the proxies need to learn that a reader has left. HAProxy's default is a check every 2 s."""
 _DRAIN_SECONDS = 20.0

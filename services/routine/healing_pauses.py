@@ -9,8 +9,6 @@ from services.node.interface import Node
 from services.node.verdicts import read_stored_blockers
 from services.recovery.failover.outlook import build_outlook, simulate_master_failure
 
-__all__ = ["is_healing_paused"]
-
 
 async def is_healing_paused(node: Node, cluster: Cluster, topology: Topology) -> bool:
     supposed = simulate_master_failure(cluster, topology, node.settings)

@@ -20,8 +20,6 @@ from services.policies.operations import operation_policy
 from services.routine.healing_pauses import is_healing_paused
 from services.store.recoveries import RecoveryFilter
 
-__all__ = ["master_at", "restart_plan"]
-
 
 async def restart_plan(
     node: Node, member: InstanceKey, since: str, setup: ServerSetup | None

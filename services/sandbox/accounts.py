@@ -6,8 +6,6 @@ import secrets
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-__all__ = ["SCHEMA", "Account", "Accounts", "account_statements"]
-
 SCHEMA = "app"
 """The schema on which the application account has all privileges."""
 

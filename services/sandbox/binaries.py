@@ -17,13 +17,6 @@ from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.flavours import MARIADB, MYSQL, Flavour, mysql_flavour
 from services.sandbox.processes import Child, spawn
 
-__all__ = [
-    "Mysqld",
-    "cache_directory",
-    "find_mariadbd",
-    "find_mysqld",
-]
-
 _SYSTEM_FOLDERS = ("/usr/sbin", "/usr/local/sbin", "/usr/local/mysql/bin")  # not on every user's PATH
 _VERSION_SECONDS = 30
 _FETCH_SECONDS = 2000  # longer than the installer's own timeout

@@ -26,8 +26,6 @@ from services.sandbox.errors import BinaryNotFoundError, ServerFailedError
 from services.sandbox.flavours import MARIADB, MYSQL
 from services.sandbox.processes import Child, Process
 
-__all__ = ["DEFAULT_IMAGE", "ContainerMysqld", "connect_docker", "find_in_image", "kill_containers"]
-
 DEFAULT_IMAGE = "mysql:8.4"
 
 _LABEL = "orchestray.sandbox"  # the label's value is the server's directory

@@ -10,8 +10,6 @@ from pathlib import Path
 from services.model.keys import InstanceKey
 from services.sandbox.binaries import cache_directory
 
-__all__ = ["ServerView", "server_lines", "usage_lines"]
-
 
 @dataclass(frozen=True, slots=True)
 class ServerView:

@@ -27,8 +27,6 @@ from services.sandbox.server import START_SECONDS, disown, launch
 from services.sandbox.state import Sandbox, forget, load, save, state_directory
 from services.sandbox.topology import MySQLTopology, TopologySpec, new_folder
 
-__all__ = ["bring_up", "inspect", "restart_dead", "take_down"]
-
 _KILL_SECONDS = 30.0
 _QUERY_SECONDS = 3
 

@@ -2,14 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = [
-    "BinaryNotFoundError",
-    "ReplicationFailedError",
-    "SandboxError",
-    "SandboxStateError",
-    "ServerFailedError",
-]
-
 
 class SandboxError(Exception):
     """The base class of sandbox errors. The message says what failed, on which server, and what to do."""

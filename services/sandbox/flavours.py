@@ -8,8 +8,6 @@ from dataclasses import dataclass, field, replace
 
 from services.mysql.privileges import MARIADB_PRIVILEGES, MYSQL_57_PRIVILEGES, MYSQL_PRIVILEGES, MYSQL_READS
 
-__all__ = ["FLAVOURS", "MARIADB", "MYSQL", "Flavour", "mysql_flavour"]
-
 _LONGEST_SEMI_SYNC_TIMEOUT = 2**64 - 1  # milliseconds; verified to work on MySQL 9.7 and MariaDB 10.11
 
 

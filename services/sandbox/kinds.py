@@ -6,8 +6,6 @@ from services.sandbox.binaries import Mysqld, find_mariadbd, find_mysqld
 from services.sandbox.containers import DEFAULT_IMAGE, find_in_image
 from services.sandbox.errors import BinaryNotFoundError
 
-__all__ = ["DEFAULT_KIND", "KINDS", "find_server_binary"]
-
 KINDS = ("mysql", "mariadb", "docker")
 DEFAULT_KIND = "mysql"
 

@@ -22,8 +22,6 @@ from typing import Protocol
 from services.host.dying_child import with_parent_death_signal
 from services.host.signals import signal_if
 
-__all__ = ["Child", "Process", "spawn"]
-
 _DEAD = "X"
 _DEAD_STATES = frozenset({"Z", _DEAD})
 _STOPPED_STATE = "T"

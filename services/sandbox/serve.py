@@ -17,8 +17,6 @@ from services.sandbox.state import healing_settings, settings_for, write_client_
 from services.sandbox.supervisor import STOPPED_FILE, Supervisor
 from services.sandbox.topology import LONGEST_TOPOLOGY_FOLDER, MySQLTopology, TopologySpec, new_folder
 
-__all__ = ["ServeSandbox", "start_for_serve"]
-
 _RESTART_SECONDS = 3.0
 
 

@@ -30,18 +30,6 @@ from services.sandbox.flavours import Flavour
 from services.sandbox.processes import Child, Process
 from services.sandbox.template import copy_template
 
-__all__ = [
-    "LONGEST_FOLDER",
-    "OPTIONS_FILE",
-    "PROCESS_FILE",
-    "START_SECONDS",
-    "MySQLServer",
-    "Options",
-    "Rows",
-    "disown",
-    "launch",
-]
-
 LONGEST_FOLDER = 95
 """The maximum directory path length in bytes: a socket path is limited to 107, including ``/mysql.sock``."""
 

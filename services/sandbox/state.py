@@ -29,17 +29,6 @@ from services.sandbox.kinds import DEFAULT_KIND
 from services.sandbox.processes import Process
 from services.sandbox.server import OPTIONS_FILE, PROCESS_FILE
 
-__all__ = [
-    "Sandbox",
-    "forget",
-    "healing_settings",
-    "load",
-    "save",
-    "settings_for",
-    "state_directory",
-    "write_client_options",
-]
-
 CLIENT_FILE = "app.cnf"
 CONFIGURATION_FILE = "orchestray.conf.json"
 _STATE_FILE = "sandbox.json"

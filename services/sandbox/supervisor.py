@@ -9,8 +9,6 @@ from contextlib import suppress
 from services.sandbox.errors import ServerFailedError
 from services.sandbox.server import START_SECONDS, MySQLServer
 
-__all__ = ["STOPPED_FILE", "Supervisor"]
-
 STOPPED_FILE = "stopped"
 """A server is not restarted while its directory contains a file with this name."""
 _POLL_SECONDS = 0.05

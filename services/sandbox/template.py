@@ -19,8 +19,6 @@ from services.sandbox.binaries import Mysqld, cache_directory
 from services.sandbox.errors import ServerFailedError
 from services.sandbox.flavours import MARIADB
 
-__all__ = ["copy_template"]
-
 _INITIALIZE_SECONDS = 120
 _COPY_SECONDS = 120
 

@@ -28,7 +28,6 @@ from services.sandbox.server import MySQLServer, Options
 T = TypeVar("T")
 R = TypeVar("R")
 
-__all__ = ["LONGEST_TOPOLOGY_FOLDER", "MySQLTopology", "TopologySpec", "new_folder"]
 
 LONGEST_TOPOLOGY_FOLDER = 84
 """The maximum length in bytes of a topology's directory path, leaving room for each server's socket."""

@@ -16,17 +16,6 @@ from services.model.records.replication_logins import LoginHistory, LoginTest
 from services.model.tags import EXPOSED_READERS
 from services.store.store import Store
 
-__all__ = [
-    "CLUSTER_ALIAS",
-    "DECLINED_REPAIRS",
-    "EXPOSURES",
-    "LOGIN_HISTORIES",
-    "LOGIN_TESTS",
-    "TOKEN_REVOCATIONS",
-    "AttributeRecords",
-    "is_own_attribute",
-]
-
 T = TypeVar("T")
 
 

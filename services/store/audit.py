@@ -16,8 +16,6 @@ from services.store.recovery_rows import delete_recoveries
 from services.store.rows import execute_counted, is_server, key_columns, paged, upsert
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["AuditStore", "change_with_audit", "upsert_with_audit", "write_audit_entries"]
-
 _DAY_SECONDS = 86_400
 _BATCH_SIZE = 500
 

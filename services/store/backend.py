@@ -8,8 +8,6 @@ from pathlib import Path
 from services.config import Secret, Settings
 from services.mysql.connection import TlsFiles
 
-__all__ = ["Backend", "MySQLBackend", "SQLiteBackend", "backend_of"]
-
 
 @dataclass(frozen=True, slots=True)
 class SQLiteBackend:

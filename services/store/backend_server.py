@@ -12,8 +12,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.store.errors import StoreUnavailableError
 
-__all__ = ["BackendServer", "identify_server"]
-
 _VARIABLES = (
     "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_uuid', 'server_id', 'hostname', 'port', "
     "'group_replication_group_name', 'wsrep_cluster_address')"

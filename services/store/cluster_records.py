@@ -11,8 +11,6 @@ from services.store.database import StorePart
 from services.store.rows import upsert
 from services.store.schema import CLUSTERS, SETTINGS
 
-__all__ = ["ClusterRecordStore", "delete_cluster_record"]
-
 _PREFIX = "members:"
 _PART_CHARACTERS = 60_000
 """A TEXT column holds 64 KiB, so the record of a very large cluster takes several rows. JSON is ASCII."""

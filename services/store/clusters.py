@@ -18,8 +18,6 @@ from services.store.errors import MasterChangedError
 from services.store.rows import execute_counted, is_server, key_columns, key_of, refuse_stale_term, upsert
 from services.store.schema import CLUSTERS, DEPOSED_MASTERS, SETTINGS
 
-__all__ = ["ClusterStore", "StoredCluster", "record_promotion"]
-
 _CLUSTERS = select(CLUSTERS).order_by(CLUSTERS.c.id)
 _DEPOSED = select(DEPOSED_MASTERS).order_by(
     DEPOSED_MASTERS.c.deposed_at, DEPOSED_MASTERS.c.host, DEPOSED_MASTERS.c.port

@@ -24,8 +24,6 @@ from sqlalchemy.sql.expression import text
 from services.store.mysql_errors import DONE_ALREADY, error_number
 from services.store.schema import METADATA, SCHEMA_VERSION, VERSION_TABLE
 
-__all__ = ["create_schema"]
-
 _VERSION = Table(  # as Alembic defines it
     VERSION_TABLE,
     MetaData(),

@@ -24,8 +24,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.store.errors import StorePathError, StoreUnavailableError
 
-__all__ = ["CALL_LIMIT_SECONDS", "Database", "DeadlineExceededError", "Limit", "PooledDatabase", "StorePart"]
-
 T = TypeVar("T")
 
 CALL_LIMIT_SECONDS = 5.0

@@ -20,8 +20,6 @@ from services.store.recovery_rows import entry_columns, entry_of, find, insert_i
 from services.store.rows import has_id, is_server, paged
 from services.store.schema import FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["ActiveDetection", "DetectionStore", "add_detection"]
-
 _LINK_WINDOW_SECONDS = 5.0
 """A detection is linked to a recovery of the same server that started at most this long before it."""
 

@@ -12,8 +12,6 @@ from services.store.database import StorePart
 from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import CLUSTERS, SETTINGS
 
-__all__ = ["DurabilityStore", "Records", "row_name"]
-
 Records = dict[InstanceKey, DurabilityRecord]
 _PREFIX = "durability:"
 _ALL = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%"))

@@ -13,8 +13,6 @@ from services.planning.operations.kinds import TAKEOVERS, kind_of
 from services.store.database import Database
 from services.store.schema import RECOVERIES
 
-__all__ = ["EndedRecoveries", "EndedRecovery", "ended_recoveries"]
-
 _BATCH_SIZE = 1000
 
 # Built once, because building a statement takes longer than running it.

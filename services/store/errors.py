@@ -28,29 +28,6 @@ from typing import Any
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 
-__all__ = [
-    "ClusterBlockedError",
-    "ClusterBusyError",
-    "MasterChangedError",
-    "StaleTermError",
-    "StoreAccessError",
-    "StoreBusyError",
-    "StoreConflictError",
-    "StoreCorruptError",
-    "StoreError",
-    "StoreFullError",
-    "StoreNotUpgradedError",
-    "StorePathError",
-    "StoreReadOnlyError",
-    "StoreRefusedError",
-    "StoreSchemaError",
-    "StoreTimeoutError",
-    "StoreUnavailableError",
-    "StoreUnusableError",
-    "UnknownRecoveryError",
-    "from_sqlite",
-]
-
 
 class StoreError(Exception):
     """Base class of store errors. The message names the file or backend and, if possible, the fix."""

@@ -17,8 +17,6 @@ from services.model.tags import EXPOSED_READERS
 from services.store.attribute_records import EXPOSURES
 from services.store.store import Store
 
-__all__ = ["add_exposure", "read_exposures"]
-
 _MAX_NAMES, _MAX_GTID_SETS = 100, 10
 """These keep the details within a TEXT column."""
 

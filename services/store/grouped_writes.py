@@ -18,8 +18,6 @@ from sqlalchemy import Connection
 from services.store.database import DeadlineExceededError, Limit
 from services.store.errors import StoreRefusedError
 
-__all__ = ["GroupedWrites"]
-
 T = TypeVar("T")
 Transact = Callable[[Callable[[Connection], Any], Limit], Awaitable[Any]]
 """A callable that runs a function in one transaction, and checks the time limit before the commit."""

@@ -14,8 +14,6 @@ from services.store.recovery_rows import entry_of, recovery_of
 from services.store.rows import key_of
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["HISTORY_PAGE", "HistoryFilter", "HistoryRow", "audit_entry_of", "read_history"]
-
 HISTORY_PAGE = 50
 _MAX_SEARCH_LENGTH = 200
 

@@ -17,16 +17,6 @@ from services.store.recovery_rows import entry_of, recovery_of
 from services.store.rows import key_of
 from services.store.schema import AUDIT_LOG, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = [
-    "FAILURE_ENDED",
-    "FAILURE_RETURNED",
-    "DetectedFailure",
-    "RecentFailures",
-    "UnrecoveredFailure",
-    "recent_failures",
-    "unrecovered_failures",
-]
-
 FAILURE_ENDED, FAILURE_RETURNED = "failure-ended", "failure-returned"
 """Audit entry types. A failure that recurs while its detection is active is not detected again."""
 _BATCH_SIZE = 500

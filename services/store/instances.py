@@ -13,8 +13,6 @@ from services.store.database import StorePart
 from services.store.rows import key_columns, key_of, upsert
 from services.store.schema import KNOWN_INSTANCES
 
-__all__ = ["InstanceStore", "KnownInstance", "unobserved_row"]
-
 _KEYS = select(KNOWN_INSTANCES.c.host, KNOWN_INSTANCES.c.port)
 _UNOBSERVED = _KEYS.where(KNOWN_INSTANCES.c.facts == "")
 _IS_GIVEN_SERVER = and_(

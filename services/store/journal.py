@@ -20,8 +20,6 @@ from services.store.recovery_rows import recovery_of
 from services.store.rows import NEWEST_TERM, check_term, key_columns, key_of
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL, RECOVERY_STEPS
 
-__all__ = ["JournalStore", "OpenRecovery", "append_rows", "read_journals", "read_open_recoveries"]
-
 _TERM_IF_EXISTS = (
     select(NEWEST_TERM.scalar_subquery()).select_from(RECOVERIES).where(RECOVERIES.c.uid == bindparam("uid"))
 )

@@ -15,8 +15,6 @@ from sqlalchemy.dialects.sqlite import insert as sqlite_insert
 from services.store.rows import execute_counted
 from services.store.schema import LEASE
 
-__all__ = ["NAME", "Lease", "read", "renew", "replace"]
-
 NAME = "leader"
 _READ = select(LEASE).where(LEASE.c.name == NAME)
 _IS_SAME_TERM = LEASE.c.term == bindparam("new_term")

@@ -28,8 +28,6 @@ from services.store.errors import (
 from services.store.schema import SCHEMA_VERSION, VERSION_TABLE
 from services.store.sqlite import BUSY_LIMIT_SECONDS, sqlite_url
 
-__all__ = ["MIGRATIONS", "OPEN_LIMIT_SECONDS", "prepare", "read_schema_version", "run_migrations", "verify"]
-
 MIGRATIONS = Path(__file__).parent / "migrations"
 OPEN_LIMIT_SECONDS = 10.0
 _RETRY_SECONDS = 0.05

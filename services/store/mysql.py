@@ -42,8 +42,6 @@ from services.store.mysql_pool import Call, Pool, Route, touch
 from services.store.mysql_session import READER_IDLE_SECONDS, WRITER_IDLE_SECONDS
 from services.store.schema import METADATA
 
-__all__ = ["GUARD_TABLE", "MySQLDatabase", "local_tables_warning"]
-
 T = TypeVar("T")
 
 GUARD_TABLE = "orchestray_writes"

@@ -19,19 +19,6 @@ from services.store.errors import (
     StoreUnavailableError,
 )
 
-__all__ = [
-    "CONCURRENT_DDL",
-    "CONFLICTS",
-    "DONE_ALREADY",
-    "LOCK_WAIT",
-    "LOST",
-    "NOT_READY",
-    "NO_SUCH_DATABASE",
-    "READ_ONLY",
-    "error_number",
-    "from_mysql",
-]
-
 _DEADLOCK = 1213
 CONFLICTS = frozenset({_DEADLOCK, 1297, 3101})
 """Errors after which the whole transaction was rolled back and can be retried: a deadlock, a certification

@@ -45,8 +45,6 @@ from services.store.mysql_pool import tls_error_message
 from services.store.mysql_session import Session
 from services.store.schema import SCHEMA_VERSION
 
-__all__ = ["prepare_mysql", "verify_mysql"]
-
 _OWN_TABLES = frozenset({GUARD_TABLE})
 _IDLE_SECONDS = 60
 _RETRY_SECONDS = 0.1

@@ -35,17 +35,6 @@ from services.store.mysql_errors import (
 from services.store.mysql_session import LOCK_WAIT_SECONDS, Session
 from services.store.rows import IS_COUNTED
 
-__all__ = [
-    "ATTEMPTS",
-    "CONFLICT_ATTEMPTS",
-    "Call",
-    "FailedAttempt",
-    "Pool",
-    "Route",
-    "tls_error_message",
-    "touch",
-]
-
 T = TypeVar("T")
 
 _DISTANT_SECONDS = 0.01

@@ -25,15 +25,6 @@ from services.store.backend import MySQLBackend
 from services.store.backend_server import BackendServer, identify_server
 from services.store.errors import StoreError
 
-__all__ = [
-    "LOCK_WAIT_SECONDS",
-    "READER_IDLE_SECONDS",
-    "WRITER_IDLE_SECONDS",
-    "Driver",
-    "Session",
-    "server_of",
-]
-
 LOCK_WAIT_SECONDS = 2
 """How long a write waits for another process's write."""
 WRITER_IDLE_SECONDS = 3

@@ -20,8 +20,6 @@ from services.store.database import StorePart
 from services.store.rows import upsert
 from services.store.schema import NODES, SHARED_SECRETS
 
-__all__ = ["NodeRow", "NodeStore"]
-
 _SECRET = select(SHARED_SECRETS.c.secret).where(SHARED_SECRETS.c.name == "forwarding")
 _ALL = select(NODES).order_by(NODES.c.node_id)
 _LIMIT_SECONDS = 2.0

@@ -22,8 +22,6 @@ from services.store.recovery_rows import (
 from services.store.rows import is_server, paged, refuse_stale_term
 from services.store.schema import RECOVERIES, RECOVERY_JOURNAL
 
-__all__ = ["OperationStore"]
-
 
 class OperationStore(StorePart):
     """Operations share the table, journal and lock of recoveries. ``RecoveryStore.resolve`` finishes them."""

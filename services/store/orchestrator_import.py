@@ -24,8 +24,6 @@ from services.store.orchestrator_tables import LIMIT_SECONDS, read_tables
 from services.store.rows import execute_counted
 from services.store.schema import AUDIT_LOG, CLUSTERS, KNOWN_INSTANCES, RAFT_STATE, RECOVERIES
 
-__all__ = ["ImportStore", "import_report"]
-
 _FIRST_START = "take-over"
 """The type of the audit entry that records the import at first start."""
 _BATCH_SIZE = 500

@@ -25,8 +25,6 @@ from services.store.recovery_switches import switch_row
 from services.store.rows import key_columns
 from services.store.schema import LONGEST_NAME, LONGEST_TEXT, LONGEST_WORD
 
-__all__ = ["KINDS", "Ours", "Tables", "convert_tables"]
-
 OrchestratorRow = Mapping[str, str]
 Ours = dict[str, Any]
 Tables = dict[str, list[dict[str, str]]]

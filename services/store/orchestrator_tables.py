@@ -18,8 +18,6 @@ from services.store.mysql import MySQLDatabase
 from services.store.orchestrator_rows import KINDS, Tables
 from services.store.sqlite import sqlite_url
 
-__all__ = ["LIMIT_SECONDS", "OrchestratorData", "read_backend", "read_tables"]
-
 LIMIT_SECONDS = 30.0  # for thousands of servers on a slow disk
 _SERVERS = "database_instance"
 _SKIPPED_TABLES = {

@@ -51,8 +51,6 @@ from services.store.rows import (
 )
 from services.store.schema import BLOCKED_RECOVERIES, FAILURE_DETECTIONS, RECOVERIES
 
-__all__ = ["RecoveryFilter", "RecoveryOutcome", "RecoveryStore", "begin_recovery", "finish_recovery"]
-
 BLOCKED_SHOWN_SECONDS = 120.0
 """How long a blocked recovery is listed after its last attempt: twice the longest delay between attempts."""
 

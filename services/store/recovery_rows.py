@@ -34,20 +34,6 @@ from services.store.schema import (
     RECOVERY_STEPS,
 )
 
-__all__ = [
-    "delete_recoveries",
-    "entry_columns",
-    "entry_of",
-    "find",
-    "find_blocking",
-    "find_by_uid",
-    "find_running",
-    "insert_in_slot",
-    "recovery_columns",
-    "recovery_of",
-    "release_detections",
-]
-
 _DELETE_BATCH_SIZE = 500
 
 

@@ -12,8 +12,6 @@ from sqlalchemy import Connection, Delete, delete, select
 from services.model.records.registrations import RecoveriesDisabled
 from services.store.schema import SETTINGS
 
-__all__ = ["active_switches", "expired_switches", "switch_deletion", "switch_row"]
-
 _GLOBAL_SWITCH = "recoveries_disabled"
 _WITHOUT_DETAILS = "1"
 """The value that earlier releases write. Replaying their raft logs must produce the same rows."""

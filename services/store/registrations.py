@@ -34,8 +34,6 @@ from services.store.schema import (
     SETTINGS,
 )
 
-__all__ = ["RegistrationStore", "is_any_over"]
-
 _GLOBAL = RecoveriesDisabled()
 
 # Built once, because building a statement takes longer than running it.

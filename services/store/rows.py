@@ -19,25 +19,6 @@ from services.model.keys import InstanceKey
 from services.store.errors import StaleTermError
 from services.store.schema import LEASE
 
-__all__ = [
-    "IS_COUNTED",
-    "NEWEST_TERM",
-    "PAGE_SIZE",
-    "check_term",
-    "execute_counted",
-    "has_id",
-    "is_bound_server",
-    "is_server",
-    "key_columns",
-    "key_of",
-    "pack_keys",
-    "paged",
-    "refuse_stale_term",
-    "unpack_keys",
-    "upsert",
-    "upsert_statement",
-]
-
 PAGE_SIZE = 20
 """The number of rows per page in the API's audit listings."""
 _MAX_BIGINT = 2**63 - 1

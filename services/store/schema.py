@@ -32,37 +32,6 @@ from sqlalchemy import (
 )
 from sqlalchemy.dialects.mysql import MEDIUMTEXT
 
-__all__ = [
-    "ATTRIBUTES",
-    "AUDIT_LOG",
-    "BLOCKED_RECOVERIES",
-    "CLUSTERS",
-    "DEPOSED_MASTERS",
-    "DOWNTIMES",
-    "FAILURE_DETECTIONS",
-    "HOSTNAME_UNRESOLVES",
-    "INSTANCE_TAGS",
-    "KNOWN_INSTANCES",
-    "LEASE",
-    "LONGEST_NAME",
-    "LONGEST_TEXT",
-    "LONGEST_WORD",
-    "MAINTENANCES",
-    "METADATA",
-    "NODES",
-    "POOL_MEMBERS",
-    "PROMOTION_RULES",
-    "RAFT_NUMBERS",
-    "RAFT_STATE",
-    "RECOVERIES",
-    "RECOVERY_JOURNAL",
-    "RECOVERY_STEPS",
-    "SCHEMA_VERSION",
-    "SETTINGS",
-    "SHARED_SECRETS",
-    "VERSION_TABLE",
-]
-
 SCHEMA_VERSION = "0005"
 """The revision of the newest migration. It is compared numerically with a store's version."""
 VERSION_TABLE = "orchestray_schema"

@@ -40,8 +40,6 @@ from services.store.errors import (
 )
 from services.store.grouped_writes import GroupedWrites
 
-__all__ = ["BUSY_LIMIT_SECONDS", "SQLiteDatabase", "sqlite_url"]
-
 T = TypeVar("T")
 
 BUSY_LIMIT_SECONDS = 2.0

@@ -37,8 +37,6 @@ from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
 from services.store.tokens import TokenStore
 from services.store.witnesses import WitnessStore, read_open_witnesses
 
-__all__ = ["PendingWork", "Store"]
-
 _OPEN_GRACE_SECONDS = 5.0
 _CREATION_SECONDS = 600.0
 

@@ -16,8 +16,6 @@ from services.store.database import StorePart
 from services.store.rows import is_server, key_columns, key_of, upsert
 from services.store.schema import ATTRIBUTES, INSTANCE_TAGS, POOL_MEMBERS
 
-__all__ = ["AttributeStore", "PoolStore", "TagStore"]
-
 
 class TagStore(StorePart):
     """Stores server tags. A tag persists until it is removed, even if its server is forgotten."""

@@ -10,8 +10,6 @@ from services.store.database import StorePart
 from services.store.rows import upsert
 from services.store.schema import SETTINGS
 
-__all__ = ["TokenStore"]
-
 _USED = "used-token:"
 
 

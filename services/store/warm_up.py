@@ -26,8 +26,6 @@ from services.store.recoveries import RecoveryOutcome, begin_recovery, finish_re
 from services.store.rows import key_columns
 from services.store.schema import RECOVERY_JOURNAL, RECOVERY_STEPS
 
-__all__ = ["warm_up"]
-
 _AT = "2000-01-01T00:00:00Z"
 _TERM = 2**62  # higher than any real term, so that no write is refused as stale
 _DUMMY = InstanceKey("rehearsal.invalid", 1)

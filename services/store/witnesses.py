@@ -14,8 +14,6 @@ from services.store.database import StorePart
 from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import SETTINGS
 
-__all__ = ["WitnessStore", "read_open_witnesses"]
-
 _PREFIX = "witness:"
 _OPEN = select(SETTINGS).where(SETTINGS.c.name.like(_PREFIX + "%"))
 

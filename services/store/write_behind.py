@@ -17,8 +17,6 @@ from services.host.timeouts import wait_for
 from services.model.keys import InstanceKey
 from services.store.instances import KnownInstance
 
-__all__ = ["WriteBehind"]
-
 _log = structlog.get_logger(__name__)
 
 

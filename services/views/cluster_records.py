@@ -20,8 +20,6 @@ from services.model.records.cluster_record import (
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["RecordView", "summarize_member", "view_record"]
-
 
 @dataclass(frozen=True, slots=True)
 class RecordView:

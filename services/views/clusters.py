@@ -19,8 +19,6 @@ from services.views.servers import TONES, ServerStatus, StatusContext, sentence_
 from services.views.succession import FailoverPrediction
 from services.views.words import format_time_of_day, pluralize, shorten_message
 
-__all__ = ["ClusterFacts", "State", "cluster_state", "max_lag"]
-
 _EVIDENCE_WAIT_SECONDS = 5.0
 _COMMIT_WAIT_SECONDS = 2.0
 _BY_CONSEQUENCE = {

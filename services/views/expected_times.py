@@ -14,8 +14,6 @@ from services.model.keys import InstanceKey
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["estimate_failover_ms", "expected_ms"]
-
 _NOTICED_MS = 90
 """The time from a crash that closes the server's sockets to the start of recovery. A hang takes longer."""
 _DEFAULT_STEP_MS = 10

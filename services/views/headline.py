@@ -9,8 +9,6 @@ from typing import NamedTuple
 
 from services.views.words import join_words
 
-__all__ = ["ClusterHealth", "Headline", "Health", "build_headline"]
-
 
 class Health(Enum):
     """The state of a cluster: its label, and its sort order, with the worst first."""

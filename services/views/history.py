@@ -16,8 +16,6 @@ from services.store.history import HISTORY_PAGE, HistoryFilter, HistoryRow
 from services.views.outcomes import summarize_recovery
 from services.views.words import ShortNames, capitalize_first, format_time_of_day
 
-__all__ = ["KINDS", "History", "HistoryEntry", "build_history_filter", "build_history_page"]
-
 _FINDING_TYPES = ("alias", "cluster", "deposed", "resolve", "witness", "on-failure-detection")
 """The types of audit entries that orchestray generates without a user request."""
 _NODE_TYPES = ("leader", "import")

@@ -14,8 +14,6 @@ from services.node.interface import Node
 from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.views.words import join_words, pluralize
 
-__all__ = ["Nodes", "describe_lost_members", "describe_nodes", "node_display_names", "terms_from_audit"]
-
 _MINUTE = 60
 
 

@@ -9,17 +9,6 @@ from services.model.topology.tree import Topology
 from services.planning.operations.kinds import kind_of
 from services.views.words import ShortNames, capitalize_first
 
-__all__ = [
-    "Acknowledgement",
-    "acknowledgement_of",
-    "describe_aftermath",
-    "is_failover",
-    "is_outage_over",
-    "is_planned",
-    "recovery_state",
-    "summarize_recovery",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class Acknowledgement:

@@ -37,14 +37,6 @@ from services.views.servers import ServerStatus, StatusContext, server_status
 from services.views.succession import FailoverPrediction, Protection, describe_protection, predict_failover
 from services.views.words import ShortNames
 
-__all__ = [
-    "ClusterLine",
-    "Overview",
-    "OverviewCache",
-    "build_short_names",
-    "read_recovery_blockers",
-]
-
 _POLL_SECONDS = 1.0
 """The interval at which the store is read again."""
 _FAST_POLL_SECONDS = 0.2

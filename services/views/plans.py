@@ -15,8 +15,6 @@ from services.planning.rejoin.rewind import REWIND
 from services.views.servers import queued_transactions
 from services.views.words import ShortNames, format_duration, pluralize
 
-__all__ = ["PlanDescription", "describe_for_dialog"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanDescription:

@@ -24,8 +24,6 @@ from services.planning.plan import FailoverPlan
 from services.recovery.failover.outlook import Effect, Outlook
 from services.recovery.failover.shared_hosts import SEPARATE_HOST
 
-__all__ = ["readiness_issues", "readiness_notes"]
-
 _PLANNED = (
     AnalysisCode.NO_LOGGING_REPLICAS,
     AnalysisCode.NO_FAILOVER_SUPPORT,

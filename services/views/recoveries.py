@@ -21,8 +21,6 @@ from services.views.outcomes import (
 from services.views.timeline import Timeline, build_timeline
 from services.views.words import ShortNames
 
-__all__ = ["RecoveryLine", "RecoveryLineBuilder", "load_aftermath", "load_timeline"]
-
 _CACHE_SIZE = 1000
 
 

@@ -15,14 +15,6 @@ from services.recovery.failover.outlook import Outlook
 from services.views.succession import FailoverPrediction
 from services.views.words import ShortNames, format_duration
 
-__all__ = [
-    "Improvement",
-    "describe_data_loss",
-    "describe_verdict",
-    "suggest_improvements",
-    "with_failed_servers",
-]
-
 _SLOW_SECONDS = 2
 
 

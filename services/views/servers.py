@@ -15,17 +15,6 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.views.words import ShortNames, capitalize_first, format_time_of_day, shorten_times
 
-__all__ = [
-    "TONES",
-    "ServerStatus",
-    "StatusContext",
-    "count_transactions",
-    "link_state",
-    "queued_transactions",
-    "sentence_of",
-    "server_status",
-]
-
 TONES = {Severity.CRITICAL: "down", Severity.WARNING: "warn", Severity.INFO: "ok"}
 
 

@@ -6,8 +6,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.views.words import ShortNames, capitalize_first
 
-__all__ = ["step_label"]
-
 _FOLLOW = "Replicate from {source}"
 _TEXTS = {
     StepKind.STOP_RECEIVER: "Stop the IO thread",

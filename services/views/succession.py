@@ -22,8 +22,6 @@ from services.views.words import (
     shorten_message,
 )
 
-__all__ = ["FailoverPrediction", "Protection", "describe_protection", "predict_failover"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailoverPrediction:

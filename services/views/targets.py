@@ -18,8 +18,6 @@ from services.views.headline import Health
 from services.views.overview import ClusterLine
 from services.views.words import ShortNames
 
-__all__ = ["Target", "list_move_targets"]
-
 _MAX_REPLICAS_CHECKED = 5
 """The number of replicas that are checked. One movable replica is enough; the plan lists any that stay."""
 _TIME_SLICE_SECONDS = 0.005

@@ -43,8 +43,6 @@ from services.views.words import (
     shorten_message,
 )
 
-__all__ = ["Timeline", "build_timeline"]
-
 _PHASES = {
     StepKind.STOP_RECEIVER: "Freeze",
     StepKind.SET_READ_ONLY: "Close",

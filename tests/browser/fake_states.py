@@ -9,8 +9,6 @@ from typing import Any
 
 from playwright.sync_api import Browser, Page, Route
 
-__all__ = ["STANDING", "CpuMeter", "State", "cluster", "draw", "server"]
-
 WEB = Path(__file__).parents[2] / "api" / "web"
 URL = "http://page.localhost/web/"
 _TYPES = {".html": "text/html", ".css": "text/css", ".svg": "image/svg+xml"}

@@ -10,8 +10,6 @@ from services.sandbox.server import MySQLServer
 from tests.support.hosts.promises import Promise
 from tests.support.nodes.node import Node, WatchedCluster
 
-__all__ = ["REPLACED_SECONDS", "assert_no_duplicate_actors", "kill", "persistent_state", "running_servers"]
-
 REPLACED_SECONDS = 3
 """The documented time in which a gateway, a topology, a probe or a Leader is replaced after its death."""
 

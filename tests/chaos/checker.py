@@ -21,8 +21,6 @@ from itertools import pairwise
 
 from tests.chaos.history import Election, FaultPeriod, History, ProcessEvent, Registration, Statement
 
-__all__ = ["FENCED_SECONDS", "LATE_SECONDS", "RECONNECT_SECONDS", "Violation", "check"]
-
 FENCED_SECONDS = 30.0
 """Without further faults, a server that must not be writable is set read-only within this time."""
 LATE_SECONDS = 30.0

@@ -27,8 +27,6 @@ from tests.support.mysql.writing_client import TABLE, WritingClient
 from tests.support.nodes.node import settings_of
 from tests.support.nodes.routine import Routine, member_of
 
-__all__ = ["SETUPS", "ChaosEnvironment"]
-
 SETUPS = ("raft", "shared", *ON_LOOPBACK)
 REPLICAS = 3
 _RAFT_PORT = 10008

@@ -19,8 +19,6 @@ from tests.chaos.history import FaultPeriod, Outage
 from tests.chaos.node import ChaosNode
 from tests.chaos.plan import Fault, Round
 
-__all__ = ["InjectedFault", "Roles", "assign_roles", "killed_until_replaced", "run_round"]
-
 _UNDONE_SECONDS = 600.0
 _FAILOVER_SECONDS = 60.0
 """Other faults of the round may delay a failover: they last 15 s, and a killed server must boot."""

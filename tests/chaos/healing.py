@@ -25,8 +25,6 @@ from tests.chaos.node import ChaosNode
 from tests.chaos.registrar import Registrar, read_registrations
 from tests.support.nodes.node import key_of
 
-__all__ = ["heal"]
-
 HEAL_SECONDS = 240.0
 _CHECK_SECONDS = 0.5
 _REJOIN_MANUALLY_AFTER_SECONDS = 12.0

@@ -15,22 +15,6 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-__all__ = [
-    "Election",
-    "FaultPeriod",
-    "Healing",
-    "HealthReport",
-    "History",
-    "LockTaken",
-    "Outage",
-    "ProcessEvent",
-    "Registration",
-    "RegistrationSnapshot",
-    "ServerLog",
-    "Statement",
-    "read_general_log",
-]
-
 _DEADLINE = re.compile(r"SET GLOBAL read_only = IF\(SYSDATE\(6\) < '([^']+)', 0, ")
 _SET_READ_ONLY = re.compile(r"SET GLOBAL (super_)?read_only = 1\b")
 _LINE = re.compile(r"^(\d{4}-\d\d-\d\dT[\d:.]+Z)\t\s*(\d+) Query\t(.*)$")

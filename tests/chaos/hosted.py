@@ -16,8 +16,6 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.chaos.network import Host, Network
 from tests.support.mysql.servers import StandaloneServer
 
-__all__ = ["HostedBackend", "HostedTopology", "on_host"]
-
 _FIRST_PORT = 3301
 _REBUILT_SERVER_ID_STEP = 100_000
 _FAST: dict[str, str | None] = {

@@ -22,8 +22,6 @@ from pathlib import Path
 
 from tests.support.hosts.namespaces import why_no_namespaces
 
-__all__ = ["Host", "Network", "loopback", "networked"]
-
 _CLONE_NEWNET = 0x40000000
 _COMMAND_SECONDS = 20
 _PREFIX = "orcc"

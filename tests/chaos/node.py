@@ -11,8 +11,6 @@ from tests.chaos.network import Host
 from tests.support.nodes.node import Node
 from tests.support.waiting import wait_until
 
-__all__ = ["ChaosNode"]
-
 _START_SECONDS = 180
 _START_ATTEMPTS = 8
 

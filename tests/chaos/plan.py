@@ -11,8 +11,6 @@ import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-__all__ = ["KINDS", "Fault", "Round", "rounds"]
-
 WAYS = ("both", "out", "in")
 _NODE_ROLES = ("acting", "acting", "other")
 

@@ -13,8 +13,6 @@ from tests.chaos.history import Registration, RegistrationSnapshot
 from tests.chaos.node import ChaosNode
 from tests.support.nodes.node import key_of
 
-__all__ = ["Registrar", "read_registrations"]
-
 RULES = ("prefer", "neutral", "prefer_not")
 _REPLY_SECONDS = 8.0
 _PAGES = 50

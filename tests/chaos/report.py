@@ -10,8 +10,6 @@ from tests.chaos.checker import Violation
 from tests.chaos.faults import InjectedFault
 from tests.chaos.history import History
 
-__all__ = ["as_text", "summary"]
-
 
 def summary(
     history: History,

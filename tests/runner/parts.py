@@ -7,8 +7,6 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-__all__ = ["DEFAULT", "PARTS", "Part"]
-
 _TESTS = ROOT / "tests"
 
 

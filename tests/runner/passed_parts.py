@@ -5,8 +5,6 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-__all__ = ["PassedParts"]
-
 _SOURCE = ("actors", "api", "services", "orchestray", "deploy", "pyproject.toml", "constraints.txt")
 _MODIFIED = "+modified"
 _GIT_SECONDS = 60

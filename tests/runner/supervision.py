@@ -12,8 +12,6 @@ from contextlib import suppress
 from api.cli.descendants import adopt_orphans, kill_descendants
 from services.host.dying_child import with_parent_death_signal
 
-__all__ = ["GRACE_SECONDS", "interrupt_on_signals", "run_supervised"]
-
 GRACE_SECONDS = 5
 """How long fixtures may clean up after Ctrl-C. A second Ctrl-C ends the wait."""
 _KILL_SECONDS = 20

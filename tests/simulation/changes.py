@@ -18,8 +18,6 @@ from tests.simulation.chaos import Chaos, run_chaos
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.world import RaftSimulation
 
-__all__ = ["ChangingMembers", "simulate_member_changes"]
-
 _SIZE_MAX = 5
 
 

@@ -7,8 +7,6 @@ from services.leadership.consensus.state import Timing
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.world import FaultRates, RaftSimulation
 
-__all__ = ["Chaos", "run_chaos", "simulate_faults"]
-
 _FAULT_SECONDS = 12.0
 _HEALING_SECONDS = 10.0
 

@@ -7,8 +7,6 @@ from collections.abc import Iterable
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import Entry
 
-__all__ = ["BrokenPromiseError", "Checker"]
-
 
 class BrokenPromiseError(AssertionError):
     """A simulation found a violated invariant."""

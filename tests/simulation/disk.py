@@ -5,8 +5,6 @@ from __future__ import annotations
 from services.leadership.consensus.messages import EMPTY_SNAPSHOT, Entry, Snapshot
 from services.leadership.consensus.state import LEARNER, HardState, Persist, Stored
 
-__all__ = ["Disk"]
-
 
 class Disk:
     """Each ``write`` is atomic: a crash leaves either all of it or none of it."""

@@ -15,8 +15,6 @@ from services.leadership.consensus.state import HardState, Role, Timing
 from tests.simulation.checker import Checker
 from tests.simulation.disk import Disk
 
-__all__ = ["ManualCluster", "Packet"]
-
 
 @dataclass(frozen=True, slots=True)
 class Packet:

@@ -10,21 +10,6 @@ from services.leadership.consensus.leader_state import LeaderState, Progress
 from services.leadership.consensus.messages import AppendEntries, AppendReply, Entry, RequestVote
 from services.leadership.consensus.state import Ready
 
-__all__ = [
-    "CommitsBeforeComparingLogs",
-    "CommitsByCountingOlderTerms",
-    "CommitsUnverifiedLog",
-    "CountsConfiguredMembers",
-    "ForgetsExtension",
-    "ForgetsLog",
-    "ForgetsVote",
-    "IgnoresExtension",
-    "LeaseFromReceipt",
-    "NoGraceAfterRestart",
-    "NoLogCheckInVote",
-    "NoStickyFollowers",
-]
-
 
 class ForgetsVote(Raft):
     """The vote is not persisted; the term is."""

@@ -12,18 +12,6 @@ from services.leadership.consensus.messages import AppendEntries, AppendReply, R
 from services.leadership.consensus.state import Role
 from tests.simulation.manual_cluster import ManualCluster, Packet
 
-__all__ = [
-    "campaign_during_a_lease",
-    "commit_beyond_verified_prefix",
-    "delayed_append_reply",
-    "figure_8",
-    "log_grows_between_prevote_and_vote",
-    "old_leader_returns_after_compaction",
-    "restart_after_acknowledging",
-    "restart_after_voting",
-    "restart_inside_a_lease",
-]
-
 
 def restart_after_voting(core: type[Raft]) -> None:
     """C votes for A and restarts, and B requests its vote in the same term."""

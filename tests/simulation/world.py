@@ -20,8 +20,6 @@ from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, why_no
 from tests.simulation.checker import BrokenPromiseError, Checker
 from tests.simulation.disk import Disk
 
-__all__ = ["FaultRates", "Member", "RaftSimulation"]
-
 _COMPACT_AFTER = 20
 _KEEP = 5
 

@@ -9,9 +9,6 @@ from pathlib import Path
 
 from services.sandbox.topology import new_folder
 
-__all__ = ["remove_folders_of_killed_runs", "server_directory", "short_directory"]
-
-
 _MEMORY = Path("/dev/shm")
 _MEMORY_NEEDED = 6 * 2**30
 _FOLDER_PREFIX = "orc-"

@@ -9,8 +9,6 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-__all__ = ["IS_TIMED", "MARGIN", "wait_until", "wait_until_async"]
-
 T = TypeVar("T")
 
 IS_TIMED = bool(os.environ.get("ORCHESTRAY_TEST_TIMED"))

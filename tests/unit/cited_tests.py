@@ -7,8 +7,6 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-__all__ = ["cited_tests", "missing_tests"]
-
 _CLAIM = re.compile(r"^\* \*\*(.+?)\*\*")
 _TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
 

@@ -15,8 +15,6 @@ from typing import Any
 from api.cli.client.options import Options
 from api.cli.client.printers import Printer, no_output
 
-__all__ = ["HINT", "Command", "Get", "change", "composed", "query"]
-
 HINT = "instance|alias"
 _NEED_BY_PLACEHOLDER = {"hint": HINT, "text": "instance", "to": ""}
 

@@ -16,8 +16,6 @@ from api.cli.client.options import ClientError, Options
 from api.cli.client.printers import key_text
 from services.model.escaping import one_line
 
-__all__ = ["Follower"]
-
 _POLL_SECONDS = 0.5
 _OUTAGE_SECONDS = 60.0
 """How long no node may answer before the client gives up. The operation continues all the same."""

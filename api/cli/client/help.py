@@ -8,8 +8,6 @@ from api.cli.client.command import Command
 from api.cli.client.commands import COMMANDS
 from api.cli.client.options import OPTION_HELP
 
-__all__ = ["BUILT_IN", "command_help", "example", "general_help", "suggestion"]
-
 BUILT_IN = {
     "help": "Show available commands",
     "which-api": "Output the chosen API endpoint",

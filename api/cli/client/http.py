@@ -24,15 +24,6 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit, urlunsplit
 from api.cli.client.options import ClientError
 from api.cli.client.unix_socket import SCHEME, UnixConnection
 
-__all__ = [
-    "Api",
-    "NoSuchRouteError",
-    "UnknownOutcomeError",
-    "choose_api",
-    "mask_credentials",
-    "parse_endpoint",
-]
-
 RETRY_PAUSES_SECONDS = (0.1, 0.2, 0.5, 1.0, 2.0, 2.5, 5.0, 0.0)
 """The pause after each of the eight attempts, about 11.3 s in total. They match orchestrator-client's."""
 

@@ -28,8 +28,6 @@ from api.cli.client.profile import environment_with_profile
 from api.cli.closed_pipe import discard_output
 from services.model.escaping import one_line
 
-__all__ = ["current_name", "refuse_unknown_flags", "run"]
-
 PROGRAM = "orchestray"
 _OLD_NAMES = {"enslave-master": "take-master", "enslave-siblings": "take-siblings"}
 

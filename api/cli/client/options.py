@@ -13,8 +13,6 @@ import pwd
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-__all__ = ["ALL_FLAGS", "FLAGS", "OPTION_HELP", "ClientError", "Options", "parse"]
-
 
 class ClientError(Exception):
     """The command failed. The message is printed to stderr, and the exit status is 1."""

@@ -6,8 +6,6 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import Any
 
-__all__ = ["cluster_record", "clusters", "explanation", "rehearsal", "replay"]
-
 _BLOCKER_HEADINGS = {
     "prevents": "Recovery is blocked by:",
     "delays": "Recovery would be delayed by:",

@@ -10,8 +10,6 @@ from api.cli.client.commands import COMMANDS
 from api.cli.client.options import FLAGS, ClientError, Options
 from services.model.keys import host_and_port
 
-__all__ = ["UNSENDABLE", "may_change", "request_path"]
-
 _READ_ONLY_ROUTES = frozenset(
     {
         command.path.partition("/")[0].partition("?")[0]

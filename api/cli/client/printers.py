@@ -10,41 +10,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
 
-__all__ = [
-    "Printer",
-    "analysis",
-    "bare_keys",
-    "broken_replicas",
-    "details_hostname",
-    "details_instance",
-    "details_instances",
-    "details_json",
-    "details_key",
-    "details_keys",
-    "details_pairs",
-    "details_relation",
-    "details_successor",
-    "details_text",
-    "details_texts",
-    "dominant_data_center",
-    "field",
-    "field_key",
-    "json_line",
-    "key_if_allowed",
-    "key_if_threads_in_state",
-    "key_text",
-    "keys",
-    "no_output",
-    "operation",
-    "operations",
-    "plan",
-    "problems",
-    "proxysql_servers",
-    "running_replicas",
-    "text",
-    "texts",
-]
-
 Printer = Callable[[Any], Iterator[str]]
 """A function that takes the whole response, including any envelope, and yields the lines to print."""
 

@@ -11,8 +11,6 @@ from pathlib import Path
 
 from api.cli.client.options import ClientError
 
-__all__ = ["PROFILE", "environment_with_profile"]
-
 PROFILE = Path("/etc/profile.d/orchestrator-client.sh")
 _SECONDS = 5.0
 _VARIABLES = (

@@ -7,8 +7,6 @@ import socket
 from typing import Any
 from urllib.parse import unquote
 
-__all__ = ["SCHEME", "UnixConnection"]
-
 SCHEME = "http+unix"
 
 

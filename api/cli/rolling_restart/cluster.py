@@ -15,8 +15,6 @@ from api.cli.client.printers import key_text
 from services.model.durability_policy import STOPPING
 from services.model.escaping import one_line
 
-__all__ = ["ClusterApi", "Server", "State", "say"]
-
 _TAKEOVER = "graceful-master-takeover-auto"
 
 

@@ -9,8 +9,6 @@ from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
 from api.cli.rolling_restart.decisions import may_hold_commits, next_command, why_unsafe
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 
-__all__ = ["Comeback"]
-
 _ATTEMPTS = 3
 _SETTINGS = frozenset(
     {

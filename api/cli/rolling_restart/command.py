@@ -14,8 +14,6 @@ from contextlib import suppress
 from api.cli.client.options import ClientError
 from api.cli.rolling_restart.cluster import Server
 
-__all__ = ["RestartCommand"]
-
 _PLACEHOLDER = re.compile(r"(?<!\$)\{(host|port)\}")
 _PLAIN_HOST = re.compile(r"[A-Za-z0-9_:][A-Za-z0-9_.:%-]*")
 """No quoting survives ``ssh``, so a name with any other character, or one that is an option, is refused."""

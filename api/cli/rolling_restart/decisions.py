@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from api.cli.rolling_restart.cluster import Server, State
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 
-__all__ = ["EMPTY_MEMORY_TABLES", "may_hold_commits", "next_command", "why_not_begin", "why_unsafe"]
-
 EMPTY_MEMORY_TABLES = "--empty-memory-tables"
 
 

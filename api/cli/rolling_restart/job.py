@@ -18,8 +18,6 @@ from services.host.times import add_seconds
 from services.model.plurals import pluralize
 from services.model.server_runs import is_same_run
 
-__all__ = ["RollingRestart"]
-
 _SETTLE_SECONDS = 10.0
 """How long a failed check is repeated, as a replica may be reconnecting. A policy acts within this time."""
 _PROXY_SECONDS = 5.0

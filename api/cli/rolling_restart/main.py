@@ -18,8 +18,6 @@ from api.cli.rolling_restart.decisions import EMPTY_MEMORY_TABLES
 from api.cli.rolling_restart.job import RollingRestart
 from services.registrations.durations import InvalidDurationError, parse_duration_seconds
 
-__all__ = ["run"]
-
 _EXAMPLE = "orchestray rolling-restart shop --command 'ssh {host} sudo systemctl restart mysql'"
 
 

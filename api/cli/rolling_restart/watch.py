@@ -14,8 +14,6 @@ from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
 from services.model.durability_policy import STOPPING
 from services.model.server_runs import is_same_run
 
-__all__ = ["MasterFailedError", "Watch"]
-
 _DOWNTIME_SECONDS = 60
 _RENEWAL_SECONDS = 20.0
 _POLL_SECONDS = 0.5

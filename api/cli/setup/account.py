@@ -22,8 +22,6 @@ from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 from services.planning.setup.proxy_account import uses_sha2_check
 from services.policies.logins import login
 
-__all__ = ["NodeAccount", "ReplicationAccount"]
-
 _SECONDS = 10.0
 _HASHES_REFUSED = 1290  # by strict_password_validation
 _LOGGED = "if a password policy refuses hashes, MariaDB writes the password to its binary log"

@@ -21,8 +21,6 @@ from services.mysql.errors import ConnectError, secret_statement
 from services.mysql.login import TlsFiles
 from services.policies.logins import login
 
-__all__ = ["LOGIN_KEYS", "Administrator", "addresses_of"]
-
 LOGIN_KEYS = tuple(
     f"MySQLTopology{name}"
     for name in ("User", "Password", "SecondPassword", "CredentialsByHost", "AllowedNetworks")

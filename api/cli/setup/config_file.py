@@ -20,8 +20,6 @@ from services.config.environment_file import read_environment
 from services.config.files import read_json_object, read_text
 from services.config.key_names import canonical_name
 
-__all__ = ["ConfigFile"]
-
 _PASSWORD_LENGTH = 32
 """The limit of a replication password."""
 _KINDS_OF_CHARACTER = (string.ascii_lowercase, string.ascii_uppercase, string.digits, "-_.+")

@@ -20,8 +20,6 @@ from services.model.plurals import name_list
 from services.model.reported_replica import ReportedReplica
 from services.monitoring.inventory import Inventory
 
-__all__ = ["FoundCluster", "find_cluster", "typed_servers"]
-
 _NEEDS_ALL = "setup needs all servers of the cluster"
 _MAX_SURVEYS = 20
 """Each one reaches a level further into the tree."""

@@ -12,8 +12,6 @@ from pathlib import Path
 
 from api.cli.setup.terminal import SetupError
 
-__all__ = ["locked_folder", "write_file"]
-
 _SERVICE_GROUP = "orchestray"
 
 

@@ -18,8 +18,6 @@ from services.planning.setup.configuration import keys_of
 from services.planning.setup.model import Action, Need, SetupStep
 from services.planning.setup.unattended import is_change, reversals
 
-__all__ = ["Job"]
-
 _BRIEF_SECONDS = 30.0
 
 

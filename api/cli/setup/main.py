@@ -29,8 +29,6 @@ from services.node.startup_checks import refuse_changed_driver, refuse_unsupport
 from services.planning.setup.model import SetupStep
 from services.planning.setup.unattended import is_change, steps_at_stop
 
-__all__ = ["run"]
-
 _STOPPED = 3
 _MAX_ROUNDS = 3
 

@@ -18,8 +18,6 @@ from services.config import Settings, cluster_matches, parse_listen_address, set
 from services.model.addresses import is_loopback
 from services.model.instance import Instance
 
-__all__ = ["add_cluster", "add_names", "add_node", "choose_alias", "is_agent_listening", "is_node_running"]
-
 _FIRST_ALIAS = "main"
 _NODE_SECONDS = 5.0
 _NO_NODE = (OSError, ValueError, http.client.HTTPException)

@@ -17,8 +17,6 @@ from services.model.keys import InstanceKey
 from services.planning.setup.model import ServerSetup, SetupStep
 from services.planning.setup.option_files import option_text, option_values, parse_options
 
-__all__ = ["OptionFolder"]
-
 
 class OptionFolder:
     def __init__(self, path: Path) -> None:

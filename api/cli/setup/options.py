@@ -9,8 +9,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["PACKAGED_CONFIG", "Options", "parse"]
-
 PACKAGED_CONFIG = Path("/etc/orchestray/orchestray.conf.json")
 
 

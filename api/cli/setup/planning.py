@@ -23,8 +23,6 @@ from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, SetupStep
 from services.planning.setup.unattended import count_runnable, reversals, split_by_server
 
-__all__ = ["Proposal", "propose"]
-
 _BY_HAND = "`orchestray check` says what can be done by hand"
 
 

@@ -25,8 +25,6 @@ from services.planning.setup.configuration import REBUILD_SCRIPT, rebuild_script
 from services.planning.setup.model import Action, Need, SetupStep, merge_steps
 from services.planning.setup.option_files import place_of
 
-__all__ = ["Remainder", "print_plan", "print_steps", "print_survival"]
-
 _FILE_ACTIONS = (Action.OPTIONS, Action.REMOVE_OPTIONS)
 
 

@@ -7,8 +7,6 @@ import sys
 
 from services.model.escaping import one_line
 
-__all__ = ["SetupError", "ask", "ask_secret", "confirm", "has_terminal", "say"]
-
 
 class SetupError(Exception):
     """The message names the cause and the fix."""

@@ -8,8 +8,6 @@ from typing_extensions import TypedDict
 
 from api.wire.json_types import Key
 
-__all__ = ["ClusterState", "Overview", "Protection", "Standing", "Successor", "Tone"]
-
 Severity = Literal["critical", "warning", "info"]
 Tone = Literal["down", "warn", "run", "done", "pause", "left", "ok"]
 """Selects the color and icon of a state. ``left`` marks an old master that has not rejoined its cluster."""

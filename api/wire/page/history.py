@@ -8,8 +8,6 @@ from typing_extensions import TypedDict
 
 from api.wire.json_types import Key
 
-__all__ = ["History", "HistoryEntry"]
-
 
 class HistoryEntry(TypedDict):
     Id: int

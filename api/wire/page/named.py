@@ -10,8 +10,6 @@ from typing import Any
 from api.wire.codecs import key_to_wire
 from services.model.keys import InstanceKey
 
-__all__ = ["dataclass_to_wire"]
-
 
 @lru_cache(maxsize=1024)
 def _pascal_case(name: str) -> str:

@@ -6,8 +6,6 @@ from typing_extensions import TypedDict
 
 from api.wire.page.clusters import Tone
 
-__all__ = ["NodeState", "Nodes", "PollMinute", "Session", "Term"]
-
 
 class PollMinute(TypedDict):
     At: str

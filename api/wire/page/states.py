@@ -29,14 +29,6 @@ from services.views.servers import count_transactions, link_state, queued_transa
 from services.views.succession import FailoverPrediction
 from services.views.words import format_time_of_day
 
-__all__ = [
-    "Registered",
-    "cluster_state_to_wire",
-    "server_states_to_wire",
-    "standing_to_wire",
-    "succession_to_wire",
-]
-
 _FINDINGS_MAX = 100
 _THREADS = {
     ThreadState.NO_THREAD: "none",

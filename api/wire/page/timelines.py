@@ -9,8 +9,6 @@ from typing_extensions import TypedDict
 from api.wire.json_types import Key
 from api.wire.page.clusters import Tone
 
-__all__ = ["Recoveries", "RecoveryTimeline"]
-
 
 class TimelineStep(TypedDict):
     Phase: Literal["See", "Freeze", "Rank", "Prepare", "Close", "Open", "Re-point", "Verify", "Undo", "Tell"]

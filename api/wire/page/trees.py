@@ -9,8 +9,6 @@ from typing_extensions import TypedDict
 from api.wire.json_types import Key
 from api.wire.page.clusters import ClusterState, Tone
 
-__all__ = ["ChannelState", "Link", "Moving", "ServerState", "Targets", "Tree"]
-
 Link = Literal[
     "none", "semi-sync", "replicates", "lags", "delayed", "stopped", "cannot connect", "held", "group"
 ]

@@ -24,8 +24,6 @@ from services.mysql.connection import Login
 from services.mysql.polling.poll import PolledServer
 from services.policies.polling import inventory_policy
 
-__all__ = ["count_work"]
-
 _POLL_SECONDS = 5
 _TIMEOUT_SECONDS = 30.0
 _WARM_UP_ROUNDS = 3

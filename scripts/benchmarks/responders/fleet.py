@@ -14,8 +14,6 @@ from scripts.benchmarks.responders.responder import respond
 from scripts.benchmarks.responders.templates import Templates
 from services.host.ports import free_port
 
-__all__ = ["Fleet"]
-
 _REPLY_SECONDS = 30.0
 
 

@@ -6,8 +6,6 @@ import uuid
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-__all__ = ["ROLES", "Cluster", "Identity", "clusters"]
-
 ROLES = ("master", "replica", "stopped")
 """``stopped`` is a replica whose applier was stopped."""
 _FIRST_NETWORK = 16

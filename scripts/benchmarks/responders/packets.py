@@ -7,23 +7,6 @@ from collections.abc import Iterable, Iterator
 
 from pymysql.constants import CLIENT
 
-__all__ = [
-    "NULL",
-    "OK",
-    "SALT",
-    "cells",
-    "column_name",
-    "error",
-    "framed",
-    "greeting",
-    "length",
-    "login_of",
-    "packets",
-    "scramble",
-    "status_of_end",
-    "status_of_ok",
-]
-
 PLUGIN = b"mysql_native_password"
 SALT = b"orchestray fleet 020"
 """Every login uses this salt, so the expected reply is computed once. The responders have no data."""

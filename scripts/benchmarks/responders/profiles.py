@@ -8,8 +8,6 @@ from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 
-__all__ = ["profile"]
-
 _RATE = 50
 _MOST = 25
 

@@ -16,8 +16,6 @@ from scripts.benchmarks.responders.members import Cluster, Identity
 from scripts.benchmarks.responders.packets import NULL, length
 from scripts.benchmarks.responders.templates import Result, Template
 
-__all__ = ["Reply", "ReplyPattern", "Words", "changing_values", "words_of"]
-
 _DUMP_PORT = 40000
 _TRANSACTION, _POSITION, _UPTIME, _LAG, _FILE, _STATE = (b"\xfe%c" % letter for letter in b"TPULFS")
 """Placeholders for the changing values. No text contains these bytes."""

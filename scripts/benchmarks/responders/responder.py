@@ -30,8 +30,6 @@ from scripts.benchmarks.responders.servers import DEATHS, Server
 from scripts.benchmarks.responders.statements import changes_session, is_write, killed_connection
 from scripts.benchmarks.responders.templates import Result, Templates
 
-__all__ = ["Responder", "respond"]
-
 _RECEIVED = 1 << 16
 _QUERY, _PING = bytes([COMMAND.COM_QUERY]), bytes([COMMAND.COM_PING])
 _RESET = 0x1F  # COM_RESET_CONNECTION

@@ -13,8 +13,6 @@ from scripts.benchmarks.harness import Service, wait_for
 from scripts.benchmarks.processes import TICKS, usage_by_pid
 from scripts.benchmarks.responders.fleet import Fleet
 
-__all__ = ["resting_figures"]
-
 _KNOWN_SECONDS = 900.0
 _SETTLE_SECONDS = 45.0
 """After its first polls, a node stores and analyses the new servers, and tests each cluster's login."""

@@ -12,8 +12,6 @@ from scripts.benchmarks.responders.replies import Reply, ReplyPattern, Words, ch
 from scripts.benchmarks.responders.templates import Template
 from tests.support.mysql.bad_servers import fill_backlog
 
-__all__ = ["DEATHS", "Death", "Server"]
-
 Death = Literal["refuses", "hangs", "drops"]
 DEATHS: tuple[Death, ...] = ("refuses", "hangs", "drops")
 """A failed server refuses connections, accepts them but never replies, or drops connection attempts."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from statistics import linear_regression
 
-__all__ = ["Costs", "print_slopes"]
-
 Costs = Mapping[str, tuple[float, float]]
 """The percentage of a core and the MiB that each kind of process uses."""
 _PER, _FORECAST = 1000, 10_000

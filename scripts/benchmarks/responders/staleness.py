@@ -6,8 +6,6 @@ from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-__all__ = ["ages", "longest_pauses", "quantile"]
-
 _STEP_SECONDS = 0.25
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["changes_session", "is_write", "killed_connection"]
-
 _COMMENTS = rb"\s*(?:/\*.*?\*/\s*)*"
 _READS = re.compile(
     _COMMENTS

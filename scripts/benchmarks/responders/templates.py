@@ -23,8 +23,6 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 
-__all__ = ["Result", "Template", "Templates", "start_templates"]
-
 _MORE_RESULTS = 0x0008
 _SECONDS = 20.0
 _FIRST_ID = 3_900_000_001

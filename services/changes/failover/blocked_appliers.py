@@ -16,8 +16,6 @@ from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Refusal, Step
 
-__all__ = ["BlockedAppliers"]
-
 _BLOCKED_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
 _NO_SUCH_THREAD = 1094

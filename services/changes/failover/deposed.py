@@ -21,8 +21,6 @@ from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.store.store import Store
 
-__all__ = ["fence_deposed"]
-
 _QUERY_SECONDS = 1.0
 _FENCE_SECONDS = 5.0
 """Disabling semi-sync can take seconds. A second attempt could not prove that the commits were waiting."""

@@ -67,8 +67,6 @@ from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Refusal, Step, point_of_no_return
 from services.planning.step_kinds import StepKind
 
-__all__ = ["DeadMasterRecovery"]
-
 _FORCED_WAIT_SECONDS = 2.0
 """How long a forced failover waits for a slow replica if another one is ready."""
 _CLEAN_UP_SECONDS = 1.0

@@ -15,8 +15,6 @@ from services.mysql.errors import ConnectError, LostError
 from services.planning.plan import Step, point_of_no_return
 from services.planning.step_kinds import StepKind
 
-__all__ = ["promoted_candidate"]
-
 _RESUME_PATIENCE_SECONDS = 5.0
 
 

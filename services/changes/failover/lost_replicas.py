@@ -17,8 +17,6 @@ from services.planning.failover.late_followers import Promotion, plan_late_follo
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["SecondLook", "detach_lost", "look_again"]
-
 
 @dataclass(slots=True)
 class SecondLook:

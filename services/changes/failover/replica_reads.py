@@ -19,15 +19,6 @@ from services.planning.frozen_cluster import FrozenCluster, is_stop_deferred
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = [
-    "externally_moved_replicas",
-    "read_replica",
-    "reread_replicas",
-    "wait_semi_sync_resumed",
-    "why_commits_hang",
-    "with_progress",
-]
-
 _CLIENTS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_clients'"
 _CLIENTS_SECONDS = 2.0
 _RESTART_SECONDS = 8.0

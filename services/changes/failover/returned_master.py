@@ -14,8 +14,6 @@ from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["MasterReturnedError", "PollCluster", "ReturnWatch"]
-
 PollCluster = Callable[[], Awaitable[Sequence[Instance]]]
 """Polls the cluster and its strays. It returns no servers if the master could not be reopened now."""
 

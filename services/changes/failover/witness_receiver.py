@@ -18,18 +18,6 @@ from services.mysql.errors import StatementError
 from services.mysql.polling.channels_from_rows import apply_replica_status
 from services.mysql.session import FencedSession
 
-__all__ = [
-    "Report",
-    "WitnessVerdict",
-    "await_attempt",
-    "choose_channel",
-    "note_attempt",
-    "reconnect",
-    "set_net_timeout",
-    "stop_seconds",
-    "watch",
-]
-
 _KILL_TIMEOUT = "rpl_semi_sync_slave_kill_conn_timeout"
 _KILL_SECONDS = 1
 """A stopping MariaDB semi-sync IO thread connects to its master, which by default can take up to 5 s."""

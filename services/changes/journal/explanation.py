@@ -26,18 +26,6 @@ from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import Cause, FailoverPlan, RankingEntry, Refusal, RefusalCode, Step
 from services.version import VERSION
 
-__all__ = [
-    "DECISION_KIND",
-    "RECORD_KIND",
-    "RecordedDecision",
-    "StoredExplanation",
-    "pack_decision",
-    "read_explanation",
-    "read_last_decision",
-    "record_to_json",
-    "replay",
-]
-
 RECORD_KIND = "record"
 """The kind of the journal entry that holds the record. It is written last, so an interruption loses it."""
 DECISION_KIND = "decision"

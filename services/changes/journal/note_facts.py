@@ -12,8 +12,6 @@ from services.changes.journal.store_journal import FACTS_KIND
 from services.model.records.notes import NoteCode
 from services.model.records.recoveries import JournalEntry, Recovery, RecoveryStep
 
-__all__ = ["Fact", "facts_from_journal", "read_facts"]
-
 
 @dataclass(frozen=True, slots=True)
 class Fact:

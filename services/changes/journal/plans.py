@@ -22,19 +22,6 @@ from services.planning.plan import FailoverPlan, Plan, SemiSync, Step
 from services.planning.step_kinds import KINDS_BY_NAME, StepKind
 from services.planning.step_options import Threads
 
-__all__ = [
-    "OPERATION_KIND",
-    "PLAN_KIND",
-    "JournalledPlan",
-    "decode_steps",
-    "encode_steps",
-    "key_pair",
-    "plan_entry",
-    "read_channel_templates",
-    "read_plans",
-    "restore_environment",
-]
-
 PLAN_KIND, OPERATION_KIND = "plan", "operation"
 """The kinds of the entries that hold a plan as JSON. Their step number is that of the plan's first step."""
 _STORED_AS = {

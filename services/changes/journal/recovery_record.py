@@ -12,8 +12,6 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.frozen_cluster import FrozenCluster
 from services.planning.plan import FailoverPlan, Refusal, Step
 
-__all__ = ["Decision", "RecoveryRecord", "StepRun", "remark"]
-
 _remarks: ContextVar[list[str] | None] = ContextVar("remarks", default=None)
 
 

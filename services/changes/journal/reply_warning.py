@@ -7,8 +7,6 @@ from contextlib import suppress
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["WARNING_KIND", "read_warning"]
-
 WARNING_KIND = "warning"
 
 

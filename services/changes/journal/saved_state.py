@@ -10,8 +10,6 @@ from services.model.channel import Channel
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 
-__all__ = ["BEFORE_KIND", "state_from_json", "state_to_json"]
-
 BEFORE_KIND = "before"
 """The kind of the journal entries that hold one server's state, in the format of ``state_to_json``."""
 

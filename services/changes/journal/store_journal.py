@@ -17,8 +17,6 @@ from services.planning.step_kinds import StepKind
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["FACTS_KIND", "StoreJournal"]
-
 FACTS_KIND = "facts"
 """The kind of the journal entries that hold the codes and fields of notes, as a JSON list."""
 _STEP_KINDS = frozenset(kind.value for kind in StepKind)

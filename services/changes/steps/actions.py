@@ -12,8 +12,6 @@ from services.changes.environment import Environment
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["Action", "implements", "load_actions"]
-
 Action = Callable[[Step, Environment], Awaitable[None]]
 _Action = TypeVar("_Action", bound=Action)
 _ACTIONS: dict[StepKind, Action] = {}

@@ -28,8 +28,6 @@ from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["is_ahead", "reconnect_if_ahead"]
-
 
 async def reconnect_if_ahead(step: Step, env: Environment) -> bool:
     """Return whether the replica was ahead of ``step.source``, and has reconnected by GTID instead.

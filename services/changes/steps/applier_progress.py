@@ -14,8 +14,6 @@ from services.mysql.clients.open_transactions import read_open_transactions
 from services.mysql.connection import Row
 from services.mysql.session import FencedSession
 
-__all__ = ["Progress"]
-
 _ENGINE_WORK = (
     "SHOW GLOBAL STATUS WHERE Variable_name IN ('Innodb_buffer_pool_read_requests', 'Innodb_data_read', "
     "'Innodb_data_written', 'Key_write_requests', 'Handler_update', 'Handler_delete')"

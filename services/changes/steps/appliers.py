@@ -20,8 +20,6 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["check_applier_not_blocked", "pin_relay_log", "start_without_delay", "stop_both_threads"]
-
 _STOP_SECONDS = 70.0
 """Unless it is killed, MySQL's applier waits 60 s for the rest of a partly received transaction."""
 _CHECK_SECONDS = 0.25

@@ -13,8 +13,6 @@ from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["LOCKED_FOR_BACKUP", "check_no_backup_lock", "describe_backup_lock", "disconnect_channel"]
-
 LOCKED_FOR_BACKUP = 3857
 _SINCE = (8,)
 _HOLDERS = (

@@ -12,8 +12,6 @@ from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["reset_binary_logs"]
-
 _WORK_SECONDS = 60.0
 _BINLOG_IN_USE = 4243
 _READER_EXIT_SECONDS = 0.005

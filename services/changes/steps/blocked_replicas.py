@@ -26,20 +26,6 @@ from services.mysql.connection import Row
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = [
-    "LOCK_WAIT",
-    "Blockers",
-    "check_no_waiting_stop",
-    "describe_blockers",
-    "find_blockers",
-    "has_waiting_stop",
-    "is_applier",
-    "is_working",
-    "name_holders",
-    "proved_blockers",
-    "waiting_stops",
-]
-
 LOCK_WAIT = re.compile(r"Waiting for .*\block\b")
 _NOT_APPLYING = re.compile(
     r"$|waiting|\w+ has read all|user lock"  # idle, delayed or blocked

@@ -20,8 +20,6 @@ from services.planning.operations.takeover import END_TRANSACTIONS
 from services.planning.plan import Step
 from services.planning.step_options import TakeoverOptions
 
-__all__ = ["blocking_sessions", "format_blockers", "wait_until_unblocked"]
-
 _STATEMENT_SECONDS = 1
 """A write that has already run this long is expected to outlast the allowed write pause."""
 _TRANSACTION_SECONDS = 10

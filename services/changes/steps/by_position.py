@@ -25,8 +25,6 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_options import RepointOptions
 
-__all__ = ["check_binlog_end", "stop_for_position", "wait_relay_log_executed"]
-
 _SETTLE_SECONDS = 0.5
 """The applier's position is final after this long without a change. The server updates it every 0.3 s."""
 

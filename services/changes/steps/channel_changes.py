@@ -31,8 +31,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DelayOptions
 
-__all__ = ["resume_gtid", "use_gtid", "use_position"]
-
 _RECEIVER, _APPLIER, _BOTH = "receiver", "applier", "both"
 
 

@@ -26,18 +26,6 @@ from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = [
-    "UNREADABLE_CHANNEL",
-    "ChannelState",
-    "at_executed_position",
-    "at_position",
-    "change_channel",
-    "change_source",
-    "check_settings",
-    "read_channel",
-    "start_statements",
-]
-
 UNREADABLE_CHANNEL = (1201, 1872)
 _SETTING_COLUMNS = re.compile(
     r"Source_(User|Bind|Retry_Count|SSL_.*|TLS_Version|public_key_path)|Get_Source_public_key|Connect_Retry"

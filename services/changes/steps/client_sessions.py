@@ -16,18 +16,6 @@ from services.mysql.clients.statement_kinds import (
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 
-__all__ = [
-    "KILL_DENIED",
-    "WAITING_COMMITS",
-    "Client",
-    "kill_client_sessions",
-    "kill_dump_threads",
-    "kill_sessions",
-    "kill_threads",
-    "kill_waiting_writers",
-    "list_clients",
-]
-
 WAITING_COMMITS = r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_wait\_sessions'"
 _NO_SUCH_THREAD, KILL_DENIED = 1094, 1095
 _IGNORED_KILL_ERRORS = frozenset({_NO_SUCH_THREAD, KILL_DENIED, 3170, 1227})

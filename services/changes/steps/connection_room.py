@@ -21,8 +21,6 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["are_commits_stuck", "commit_counters", "leave_reserved_connection", "make_room"]
-
 _STUCK_SECONDS = 0.2
 _POLL_SECONDS = 0.05
 _COUNTERS = (WAITING_COMMITS, r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_yes\_tx'")

@@ -34,8 +34,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, PurgeOptions, ReadOnlyOptions, SemiSyncOptions
 
-__all__ = ["restart_receiver", "semi_sync_source_off", "set_semi_sync_replica", "wait_until_steady"]
-
 _UNKNOWN_VARIABLE = 1193
 _RUNNING_SECONDS = 1.0
 _STEADY_SECONDS = 0.2

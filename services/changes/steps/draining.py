@@ -21,8 +21,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
 
-__all__ = ["wait_executed"]
-
 
 @implements(StepKind.DRAIN)
 async def drain(step: Step, env: Environment) -> None:

@@ -20,8 +20,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import AwaitOptions, BlockedOptions, DurabilityOptions
 
-__all__ = ["record_durability"]
-
 _BLOCKED_SECONDS = 1.0
 _STILL_BLOCKED_SECONDS = 0.3
 """The shorter observation time, used when a poll has already seen commits wait for a second."""

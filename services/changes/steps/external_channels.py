@@ -49,13 +49,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, ExternalOptions
 
-__all__ = [
-    "catch_up_advice",
-    "check_can_move",
-    "is_held_back",
-    "unapplied_part",
-]
-
 
 async def check_can_move(step: Step, env: Environment) -> None:
     """Read the accounts while the channels still exist. Fail if one is missing, or a backlog would be lost.

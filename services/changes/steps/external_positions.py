@@ -12,8 +12,6 @@ from services.mysql.polling.external_channels import in_other_domains, skipped_p
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["adopt_positions", "read_skipped"]
-
 
 async def read_skipped(session: FencedSession) -> tuple[tuple[str, str], ...]:
     query = session.dialect.external_positions

@@ -14,14 +14,6 @@ from services.mysql.connection import Connection, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession
 
-__all__ = [
-    "connect_to_source",
-    "external_account",
-    "external_status",
-    "unknown_password",
-    "why_not_resumable",
-]
-
 
 async def external_status(session: FencedSession, channel: ExternalChannel) -> Row | None:
     """Return the channel's status, or None if it does not exist or now has another source."""

@@ -44,8 +44,6 @@ from services.mysql.errors import ConnectError, StatementError, advice_for
 from services.mysql.polling.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import FencedSession
 
-__all__ = ["exempt_accounts_on", "fence", "is_fenced", "read_only_warnings"]
-
 _MAX_LISTED = 10
 
 _ATTEMPTS = 3

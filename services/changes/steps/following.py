@@ -38,8 +38,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, RejoinOptions
 
-__all__ = ["copy_channel", "rejoin", "set_replica_position", "set_start_position"]
-
 _BEHIND_BINLOG = 1947
 _POSITION_ATTEMPTS = 50
 # Empty binary logs mean that a DBA has reset them and set the position manually.

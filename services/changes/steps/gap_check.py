@@ -20,8 +20,6 @@ from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["check_past_gap", "unlogged_on_source", "without_source_history"]
-
 # In this order, a transaction that is being applied and logged never looks unlogged.
 _GAP_QUERY = (
     "SELECT @@global.gtid_slave_pos AS applied, @@global.gtid_binlog_state AS logged, "

@@ -17,8 +17,6 @@ from services.mysql.literals import quoted_text
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["check_not_locked"]
-
 _TIMEOUT_SINCE = (8, 0, 29)
 _GLOBAL_READ_LOCKS = (
     "SELECT 1 FROM performance_schema.metadata_locks "

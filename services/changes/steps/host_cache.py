@@ -12,8 +12,6 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = ["flush_hosts"]
-
 
 @implements(StepKind.CLEAR_HOST_CACHE)
 async def clear_host_cache(step: Step, env: Environment) -> None:

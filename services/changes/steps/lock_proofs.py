@@ -21,8 +21,6 @@ from services.planning.failover.applier_locks import (
     locks_conflict,
 )
 
-__all__ = ["IS_INSTRUMENTED", "backup_lock_holders", "eliminated_holder", "listed_holders", "may_run_backup"]
-
 IS_INSTRUMENTED = (
     "SELECT 1 FROM performance_schema.setup_instruments "
     "WHERE NAME = 'wait/lock/metadata/sql/mdl' AND ENABLED = 'YES'"

@@ -47,8 +47,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import MoveOptions
 
-__all__ = ["check_source_caught_up", "move", "wait_until_source_has"]
-
 
 @implements(StepKind.MOVE)
 async def move(step: Step, env: Environment) -> None:

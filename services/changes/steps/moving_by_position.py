@@ -40,8 +40,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import MoveOptions
 
-__all__ = ["reconnect_source"]
-
 _ATTEMPTS = 5
 
 

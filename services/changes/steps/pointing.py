@@ -45,8 +45,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
 
-__all__ = ["point_and_start", "wait_receiving"]
-
 _STEADY_SECONDS = 0.1
 """A source that rejects a replica after the login does so within this time."""
 

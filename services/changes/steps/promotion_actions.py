@@ -48,16 +48,6 @@ from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions, OldMasterOptions
 
-__all__ = [
-    "apply_semi_sync_source",
-    "fence_and_read",
-    "forget_source",
-    "read_closed_warning",
-    "semi_sync_source",
-    "set_semi_sync_replica",
-]
-
-
 _UNKNOWN_VARIABLE = 1193
 _CONNECT_ATTEMPTS = 3
 """The number of connection attempts to a master that accepts the login but then drops the connection."""

@@ -16,8 +16,6 @@ from services.mysql.connection import Row
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["public_key_options", "report_key_request", "retry_with_public_key"]
-
 _AUTHENTICATION_PLUGIN_ERROR = 2061
 
 

@@ -8,8 +8,6 @@ from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
 
-__all__ = ["arrange_read_only_start", "undo_read_only_start"]
-
 _PERSISTED = (
     "SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables"
 )

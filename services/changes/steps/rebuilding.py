@@ -32,8 +32,6 @@ from services.planning.rejoin.prerequisites import missing_on_servers
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions
 
-__all__ = ["WrittenCopyError", "check_can_copy"]
-
 _NOT_SUPERVISED = 3707  # the clone is complete, and the server shuts down instead of restarting
 _POLL_SECONDS = 0.2
 _READ_SECONDS = 5.0

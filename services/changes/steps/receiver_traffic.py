@@ -16,8 +16,6 @@ from services.mysql.errors import StatementError
 from services.mysql.protocol.column_values import named_values
 from services.mysql.session import FencedSession
 
-__all__ = ["OBSERVE_SECONDS", "is_silent"]
-
 OBSERVE_SECONDS = 1.0
 _COUNTERS = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Bytes_received', 'Questions', 'Connections')"
 _STATEMENT_BYTES, _LOGIN_BYTES = 400, 3000

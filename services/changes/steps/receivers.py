@@ -26,8 +26,6 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["await_stop", "issue_stop"]
-
 _POLL_SECONDS = 0.05
 _SLOW_STOP_SECONDS = 8.0
 

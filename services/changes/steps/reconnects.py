@@ -16,8 +16,6 @@ from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["expecting_reconnect", "retry_at_full_source"]
-
 
 @asynccontextmanager
 async def expecting_reconnect(step: Step, env: Environment) -> AsyncIterator[None]:

@@ -24,26 +24,6 @@ from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-__all__ = [
-    "channel_and_executed",
-    "channel_of",
-    "check_relay_log_safe",
-    "executed_on",
-    "executed_position",
-    "has_backlog",
-    "is_applier_behind",
-    "keep_applier_running",
-    "logged_gtids",
-    "parse_set",
-    "purged_on",
-    "read_position",
-    "relay_log_positions",
-    "replicates_by_gtid",
-    "retrieved_by",
-    "search_relay_log",
-    "start_would_discard",
-]
-
 _APPLIER_SECONDS = 0.5
 _PAGE_SIZE = 500
 _MAX_PAGES = 40

@@ -12,8 +12,6 @@ from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
-__all__ = ["set_gtid_slave_pos"]
-
 _LOGGED = "@@global.gtid_binlog_state AS logged"
 
 

@@ -10,8 +10,6 @@ from services.mysql.literals import quoted_text
 from services.mysql.protocol.column_values import decoded_values
 from services.mysql.session import FencedSession
 
-__all__ = ["NO_ACCOUNT", "ChannelTemplate", "ReplicationAccount", "read_account"]
-
 NO_ACCOUNT = (
     "the replication account is unknown: let orchestray's account read it on {source} (GRANT SELECT "
     "ON mysql.slave_master_info; MySQL 5.7 fills that table only with master_info_repository = TABLE), or "

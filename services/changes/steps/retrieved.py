@@ -39,8 +39,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RelayLogOptions
 
-__all__ = ["apply_relay_log", "why_relay_log_needed"]
-
 
 @implements(StepKind.EXECUTE_RETRIEVED)
 async def apply_relay_log(step: Step, env: Environment) -> None:

@@ -40,8 +40,6 @@ from services.planning.rejoin.rewind_checks import (
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RewindOptions
 
-__all__ = ["Undo", "prepare_undo"]
-
 _CONNECT_SECONDS = 5.0
 _WORK_SECONDS = _UNDO_SECONDS = 60.0
 _ROLLBACK_SECONDS = 10.0

@@ -20,8 +20,6 @@ from services.mysql.literals import quoted_host
 from services.mysql.protocol.server_identity import is_same_server
 from services.planning.plan import Step
 
-__all__ = ["alias_map", "configured_source", "source_endpoint", "source_of", "with_known_source_name"]
-
 
 def alias_map(instances: Iterable[Instance]) -> dict[InstanceKey, InstanceKey]:
     """Map each alternative name of the instances to its instance key, for ``ChangeState.names``."""

@@ -28,8 +28,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions
 
-__all__ = ["compare_with_sources"]
-
 _WATCH_SECONDS = 1.0
 _GROUP_SIGNS = (
     "SHOW GLOBAL STATUS LIKE 'wsrep_cluster_size'; SHOW GLOBAL VARIABLES LIKE 'group_replication_group_name'"

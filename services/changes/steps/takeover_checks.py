@@ -26,15 +26,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import TakeoverOptions
 
-__all__ = [
-    "catch_up",
-    "parse_position",
-    "position_of",
-    "position_query",
-    "predict_takeover",
-    "wait_for_position",
-]
-
 _TARGET_LAG, _TOLERABLE_LAG = 0.2, 0.7
 """The target lag, and the lag accepted once it stops shrinking, as fractions of ``Timing.switch``."""
 _STEADY_SECONDS = 2.0

@@ -6,8 +6,6 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.tree import Topology
 from services.model.writer_change import WriterChange
 
-__all__ = ["OVERLAP_SECONDS", "AnnouncedWriters"]
-
 OVERLAP_SECONDS = 0.05
 """An old master that can commit goes down this much earlier. It covers a proxy that is between two checks."""
 _MIN_SECONDS = 2.0

@@ -16,8 +16,6 @@ from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["HOLD", "READY", "REPLACED", "AgentRequestError", "agent_check_response"]
-
 HOLD = "hold "
 """A request with this prefix lets the agent delay its reply until the answer changes."""
 READY, REPLACED = "ready up", "down #not the master"

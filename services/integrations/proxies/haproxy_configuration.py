@@ -9,8 +9,6 @@ from typing import NamedTuple
 from services.integrations.proxies.login_check import check_lines
 from services.model.keys import InstanceKey
 
-__all__ = ["WRITER_PORT", "AgentNode", "ProxiedCluster", "fill_template"]
-
 WRITER_PORT = 3306
 _OFFSETS = {"writer": 0, "reader": 3, "binlog": 4}
 _OWN_PORTS = (3305, 3308)

@@ -16,22 +16,6 @@ from dataclasses import dataclass, field, replace
 from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "OFFLINE_HARD",
-    "OFFLINE_SOFT",
-    "SHUNNED",
-    "Hostgroups",
-    "ServerRow",
-    "configured_rows",
-    "find_owning_cluster",
-    "hold_readers",
-    "hold_writers",
-    "is_draining",
-    "release_writers",
-    "route_to_master",
-    "with_draining_readers",
-]
-
 ONLINE, OFFLINE_SOFT, OFFLINE_HARD, SHUNNED = "ONLINE", "OFFLINE_SOFT", "OFFLINE_HARD", "SHUNNED"
 _STAND_IN = "[reader by orchestray until a replica is back]"
 _DRAINING = "[removed by orchestray once unused]"

@@ -9,8 +9,6 @@ from typing import BinaryIO
 from services.model.keys import InstanceKey
 from services.planning.setup.proxy_account import CHECK_USER
 
-__all__ = ["check_lines", "why_check_fails"]
-
 _SECURE_TRANSPORT_REQUIRED = 3159
 _SECONDS = 2.0
 _PROTOCOL_41, _PLUGIN_AUTH = 0x8201, 0x80000

@@ -29,8 +29,6 @@ from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.host_addresses import HostAddresses
 from services.model.keys import InstanceKey
 
-__all__ = ["ProxySQL"]
-
 T = TypeVar("T")
 
 _TRANSITION_SECONDS = 2.0

@@ -17,8 +17,6 @@ from services.mysql.errors import TLS_FAILED, ConnectError, LostError, MySQLErro
 from services.mysql.protocol.server_socket import ThreadPools
 from services.mysql.protocol.session_state import CHARSET_ONLY
 
-__all__ = ["MonitoredHostgroups", "ProxySQLAdmin", "ProxySQLError"]
-
 _CALL_SECONDS = 2.0
 _MONITORS = ("replication", "group_replication", "galera", "aws_aurora")
 _PLACE = "hostgroup_id || ':' || hostname || ':' || port"

@@ -9,8 +9,6 @@ from services.integrations.publish.host_addresses import HostAddresses
 from services.model.addresses import is_loopback
 from services.model.keys import InstanceKey
 
-__all__ = ["configuration_warnings"]
-
 _MULTIPLEX_DELAY = "mysql-auto_increment_delay_multiplex"
 
 

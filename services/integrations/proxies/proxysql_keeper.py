@@ -30,8 +30,6 @@ from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
 
-__all__ = ["Claims", "KeeperContext", "ProxySQLKeeper", "WriterRouting"]
-
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 1.0
 _ADVICE_SECONDS = 30.0

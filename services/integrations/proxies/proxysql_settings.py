@@ -7,8 +7,6 @@ from services.config.settings import values_in_use
 from services.integrations.proxies.hostgroups import Hostgroups
 from services.model.keys import InstanceKey
 
-__all__ = ["all_proxies", "configured_hostgroups", "configured_proxies", "uses_proxysql"]
-
 
 def uses_proxysql(settings: Settings) -> bool:
     return any(values_in_use(settings, "ProxySQLAdminAddress"))

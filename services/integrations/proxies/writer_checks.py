@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 
-__all__ = ["WriterChecks"]
-
 _PATIENCE_SECONDS = 10.0
 _ROUNDS = 3
 """With a long ``agent-inter``, a check counts as missing only after this many intervals."""

@@ -11,8 +11,6 @@ from urllib.parse import quote
 
 from services.integrations.publish.key_values import NO_TLS_FILES, JsonClient, KeyValueError, StoreTls
 
-__all__ = ["Consul", "MultiDataCenterConsul"]
-
 
 class Consul:
     """A Consul client for a single event loop.

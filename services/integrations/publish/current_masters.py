@@ -15,8 +15,6 @@ from dataclasses import replace
 from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
 
-__all__ = ["CurrentMasters", "wait_for_change"]
-
 _OUTDATED_SECONDS = 10.0
 """For this long after a promotion, a report that names a different master is treated as outdated."""
 

@@ -15,8 +15,6 @@ from services.integrations.publish.key_values import (
     StoreTls,
 )
 
-__all__ = ["Etcd"]
-
 _MEMBER_SECONDS = 1.5
 """The timeout for a member when there are still other members to try."""
 _COMMON_NAME = (

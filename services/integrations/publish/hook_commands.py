@@ -23,8 +23,6 @@ from services.integrations.publish.processes import Limits, StopReason, never_st
 from services.integrations.publish.shell_text import UnsafeValueError, substitute_placeholders
 from services.model.records.notes import Note, NoteCode
 
-__all__ = ["HookKind", "HookPolicy", "HookRunner", "Report", "command_timeout_seconds"]
-
 Report = Callable[[str], Awaitable[None]]
 """Writes one line to the audit log. Background commands may call it after the event is over."""
 

@@ -6,8 +6,6 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 
-__all__ = ["HookContext"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HookContext:

@@ -10,8 +10,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 from services.model.addresses import is_address
 
-__all__ = ["HostAddresses"]
-
 _LOOKUP_SECONDS = 1.0
 _FRESH_SECONDS = 30.0
 _THREADS = ThreadPoolExecutor(max_workers=4, thread_name_prefix="addresses")

@@ -14,7 +14,6 @@ from services.host.tls_files import current_context
 if TYPE_CHECKING:
     import aiohttp
 
-__all__ = ["CALL_SECONDS", "NO_TLS_FILES", "JsonClient", "KeyValueError", "KeyValueStore", "StoreTls"]
 
 CALL_SECONDS = 5.0
 _BYTES_MAX = 16 * 1024 * 1024

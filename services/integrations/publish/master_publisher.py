@@ -14,8 +14,6 @@ from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.key_values import KeyValueError, KeyValueStore
 from services.integrations.publish.masters import PublishedMaster, key_value_pairs, master_path
 
-__all__ = ["MasterPublisher"]
-
 _CHECK_SECONDS = 30.0
 _AGAIN_SECONDS = 2.0
 

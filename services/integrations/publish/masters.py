@@ -15,8 +15,6 @@ from services.model.records.cluster_record import WriteState
 from services.model.topology.tree import Cluster, Topology
 from services.model.value import Value
 
-__all__ = ["PublishedMaster", "key_value_pairs", "master_path", "masters_to_publish"]
-
 
 class PublishedMaster(Value, frozen=True, kw_only=True):
     cluster_id: str

@@ -20,8 +20,6 @@ from pathlib import Path
 
 from services.host.timeouts import wait_for
 
-__all__ = ["Limits", "StopReason", "never_stop", "run_shell_script"]
-
 StopReason = Callable[[], str]
 """A callback that is polled while a script runs. It returns a reason to stop the script, or "" otherwise."""
 

@@ -24,8 +24,6 @@ from pathlib import PurePath
 
 from services.config.hook_commands import PLACEHOLDER, PLACEHOLDERS
 
-__all__ = ["UnsafeValueError", "substitute_placeholders"]
-
 _HARMLESS = re.compile(r"[A-Za-z0-9_.,:/@%+-]*")
 _HARMLESS_WITH_SPACES = re.compile(r"[A-Za-z0-9_.,:/@%+ -]*")
 _POSIX_SHELLS = frozenset({"sh", "bash", "dash", "ash", "ksh", "ksh93", "mksh", "zsh", "busybox"})

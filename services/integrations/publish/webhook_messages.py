@@ -16,22 +16,6 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
-__all__ = [
-    "FORMS",
-    "FindingChange",
-    "Incident",
-    "Message",
-    "ReadersChange",
-    "Stage",
-    "as_json",
-    "as_pagerduty",
-    "as_slack",
-    "as_teams",
-    "encode_body",
-    "payload_for",
-    "signed_headers",
-]
-
 _PREFIX = "whsec_"
 
 

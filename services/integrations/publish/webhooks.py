@@ -29,7 +29,6 @@ from services.integrations.publish.webhook_messages import (
 if TYPE_CHECKING:
     import aiohttp
 
-__all__ = ["WebhookPolicy", "Webhooks"]
 
 _WAITING_MAX = 200
 _TRY_SECONDS = 10.0

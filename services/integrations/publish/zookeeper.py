@@ -14,8 +14,6 @@ from typing import Any, TypeVar
 from services.host.timeouts import wait_for
 from services.integrations.publish.key_values import CALL_SECONDS, KeyValueError
 
-__all__ = ["ZooKeeper"]
-
 T = TypeVar("T")
 Wait = Callable[[Any], Any]
 """Waits for the result of an asynchronous kazoo call, and raises an exception on timeout."""

@@ -52,8 +52,6 @@ from services.leadership.consensus.messages import (
 from services.leadership.consensus.state import Leadership, NotLeadingError, Persist, Ready
 from services.leadership.consensus.voters import ListKind, Members, next_voters, snapshot_data
 
-__all__ = ["Raft"]
-
 _EXTENSION_ROUND_TRIPS = 4  # one for the heartbeat, one for a statement, and two as a margin
 _LEADER_AND_CANDIDATE_MESSAGES = (AppendEntries, InstallSnapshot, RequestVote, TimeoutNow)
 

@@ -8,8 +8,6 @@ from services.leadership.consensus.replication import Replication
 from services.leadership.consensus.state import HardState, Role
 from services.leadership.consensus.voters import majority
 
-__all__ = ["LeaderElection"]
-
 
 class LeaderElection(Replication):
     """Casts votes, and starts an election when no leader has been heard from for an election timeout."""

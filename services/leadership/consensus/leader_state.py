@@ -17,8 +17,6 @@ from services.leadership.consensus.messages import (
 from services.leadership.consensus.state import Timing
 from services.leadership.consensus.voters import majority
 
-__all__ = ["LeaderState", "Progress"]
-
 _ENTRIES_MAX = 64
 _BYTES_MAX = 256 * 1024
 _MESSAGES_MAX = 4  # to one peer at once

@@ -26,8 +26,6 @@ from services.leadership.consensus.messages import Inquiry, InquiryReply, Messag
 from services.leadership.consensus.state import LEARNER, HardState
 from services.leadership.consensus.voters import majority
 
-__all__ = ["Inquiries", "configuration_error", "may_handle"]
-
 
 class Inquiries:
     """Collects the replies to this member's inquiries since startup, and decides whether it may vote."""

@@ -12,8 +12,6 @@ from services.leadership.consensus.messages import Entry, Snapshot
 from services.leadership.consensus.state import ConsensusError, Persist, Stored
 from services.leadership.consensus.voters import ListHistory, ListKind
 
-__all__ = ["Log"]
-
 
 class Log:
     """A sequence of entries with consecutive indexes, starting at 1."""

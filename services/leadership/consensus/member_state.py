@@ -11,8 +11,6 @@ from services.leadership.consensus.log import Log
 from services.leadership.consensus.messages import Envelope, Message, Snapshot
 from services.leadership.consensus.state import LEARNER, HardState, Role, Stored, Timing
 
-__all__ = ["MemberState"]
-
 
 class MemberState:
     """The state of one member, built from its configuration file (``members``) and its disk (``stored``).

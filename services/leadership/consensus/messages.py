@@ -5,22 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TypeAlias
 
-__all__ = [
-    "EMPTY_SNAPSHOT",
-    "AppendEntries",
-    "AppendReply",
-    "Entry",
-    "Envelope",
-    "Inquiry",
-    "InquiryReply",
-    "InstallSnapshot",
-    "Message",
-    "RequestVote",
-    "RequestVoteReply",
-    "Snapshot",
-    "TimeoutNow",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class Entry:

@@ -7,8 +7,6 @@ from services.leadership.consensus.member_state import MemberState
 from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, TimeoutNow
 from services.leadership.consensus.state import ConsensusError
 
-__all__ = ["Replication"]
-
 
 class Replication(MemberState):
     """Copies the leader's log as a follower, and commits the entries stored on a majority as a leader."""

@@ -7,19 +7,6 @@ from enum import Enum
 
 from services.leadership.consensus.messages import EMPTY_SNAPSHOT, Entry, Envelope, Snapshot
 
-__all__ = [
-    "LEARNER",
-    "ConsensusError",
-    "HardState",
-    "Leadership",
-    "NotLeadingError",
-    "Persist",
-    "Ready",
-    "Role",
-    "Stored",
-    "Timing",
-]
-
 LEARNER = -1
 
 

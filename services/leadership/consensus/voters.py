@@ -16,17 +16,6 @@ from enum import Enum
 
 from services.leadership.consensus.messages import Entry, Snapshot
 
-__all__ = [
-    "ListHistory",
-    "ListKind",
-    "Members",
-    "is_membership_command",
-    "majority",
-    "next_voters",
-    "snapshot_data",
-    "split_snapshot_data",
-]
-
 Members = frozenset[str]
 
 

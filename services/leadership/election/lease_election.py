@@ -24,8 +24,6 @@ from services.store.database import Database
 from services.store.errors import StoreConflictError, StoreError
 from services.store.lease import Lease, read, renew, replace
 
-__all__ = ["ASIDE_SECONDS", "LeaseElection"]
-
 ASIDE_SECONDS = 30.0
 """How long a node stays out of the election after a server reports a newer term than the store contains."""
 

@@ -19,17 +19,6 @@ from dataclasses import dataclass
 
 from services.store.lease import Lease
 
-__all__ = [
-    "TAKE_AFTER",
-    "ObservedLease",
-    "Renew",
-    "Take",
-    "Wait",
-    "decide",
-    "released_lease",
-    "renewed_lease",
-]
-
 TAKE_AFTER = 1.1
 
 

@@ -14,8 +14,6 @@ from services.host.clock import boottime
 from services.store.errors import StoreError
 from services.store.nodes import NodeRow, NodeStore
 
-__all__ = ["ALIVE_SECONDS", "GONE_SECONDS", "LiveNodes", "NodeHeartbeat"]
-
 _REPORTS_PER_SECRET = 10
 _log = structlog.get_logger(__name__)
 ALIVE_SECONDS = 3.0

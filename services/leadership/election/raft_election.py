@@ -30,8 +30,6 @@ from services.leadership.replicated_store.store import as_store_error
 from services.store.database import Database
 from services.store.errors import StoreError, StoreNotUpgradedError, StoreUnavailableError
 
-__all__ = ["RaftElection"]
-
 _log = structlog.get_logger(__name__)
 _RENEW_SECONDS = 0.15  # interval for reporting the deadline, which lies half a second ahead
 _FOLLOW_SECONDS = 1.0

@@ -20,8 +20,6 @@ from services.leadership.raft.status import (
 from services.model.plurals import pluralize
 from services.version import VERSION
 
-__all__ = ["build_member_status"]
-
 _LOCKOUT_NOTE = (
     "raft members have different secrets. Without RaftSecret, the secret is derived from the MySQL password "
     "at startup, so a member that restarts after a password change is locked out: restart the other members "

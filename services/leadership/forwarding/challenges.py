@@ -14,8 +14,6 @@ from collections.abc import Callable
 
 from services.host.clock import boottime
 
-__all__ = ["LASTS_SECONDS", "Challenges"]
-
 LASTS_SECONDS = 10.0
 _CHALLENGE_PATTERN = re.compile(r"([0-9]{1,15})-([0-9a-f]{32})-([0-9a-f]{64})")
 

@@ -24,15 +24,6 @@ from services.model.request_errors import RequestUnconfirmedError, UnavailableEr
 if TYPE_CHECKING:
     import aiohttp
 
-__all__ = [
-    "CHALLENGE_PATH",
-    "Challenge",
-    "ForwardedRequest",
-    "Reply",
-    "Target",
-    "forward",
-    "request_challenge",
-]
 
 CHALLENGE_PATH = "/api/passing-on"
 """The unauthenticated endpoint that reports whether a node is the leader and, if so, issues a challenge."""

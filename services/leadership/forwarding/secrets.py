@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from services.config import Secret, Settings
 
-__all__ = ["accepted_secrets"]
-
 
 def accepted_secrets(own: Secret, settings: Settings) -> tuple[Secret, ...]:
     """Return this node's signing secret, plus the second secret while a rotation is in progress."""

@@ -18,18 +18,6 @@ from dataclasses import asdict, dataclass, fields
 
 from services.config import Secret
 
-__all__ = [
-    "HEADER",
-    "REFUSED_SECRET_HEADER",
-    "Claims",
-    "InvalidSignatureError",
-    "UnknownSecretError",
-    "name_digest",
-    "request_digest",
-    "sign",
-    "verify",
-]
-
 HEADER = "X-Orchestray-Passed-On"
 REFUSED_SECRET_HEADER = "X-Orchestray-Other-Secret"  # noqa: S105
 """The response header that marks a request as rejected because it was signed with an unknown secret."""

@@ -8,8 +8,6 @@ from functools import partial
 from services.config import Settings
 from services.host.tls_files import current_context, local_path
 
-__all__ = ["peer_tls_context"]
-
 
 def peer_tls_context(settings: Settings) -> ssl.SSLContext | None:
     """Return the TLS context for connecting to other nodes. Raises OSError if a file cannot be read.

@@ -5,16 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-__all__ = [
-    "PROTOCOL",
-    "AnnouncedStatus",
-    "must_yield",
-    "original_cluster_id",
-    "recovered_cluster_id",
-    "supersedes",
-    "why_not_admitted",
-]
-
 PROTOCOL = 2
 """The protocol version. Version 2 adds status announcements, member lists and stored cluster records."""
 _ID_SEPARATOR = "<"

@@ -27,8 +27,6 @@ from services.leadership.raft.errors import (
 )
 from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX
 
-__all__ = ["Applier", "StateMachine"]
-
 T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)

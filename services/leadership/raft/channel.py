@@ -33,8 +33,6 @@ from services.leadership.raft.admission import AnnouncedStatus
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import PeerError, SecretMismatchError
 
-__all__ = ["FRAME_BYTES_MAX", "Channel", "check_certificate_name", "client_handshake", "server_handshake"]
-
 FRAME_BYTES_MAX = 1024 * 1024
 _HANDSHAKE_FRAME_BYTES_MAX = 4096
 _MAGIC = b"orchestray raft 1"

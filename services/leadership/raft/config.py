@@ -12,8 +12,6 @@ from services.leadership.raft.errors import RaftConfigurationError
 from services.model.addresses import is_loopback
 from services.model.keys import InstanceKey
 
-__all__ = ["Address", "RaftConfig", "TlsFiles"]
-
 
 @dataclass(frozen=True, slots=True)
 class Address:

@@ -35,8 +35,6 @@ from services.leadership.raft.state import CatchUpTracker, PeerState, RaftState
 from services.leadership.raft.storage import Storage
 from services.version import VERSION
 
-__all__ = ["Driver"]
-
 _log = structlog.get_logger(__name__)
 
 _RESTART_SECONDS = 1.0

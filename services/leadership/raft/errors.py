@@ -14,21 +14,6 @@ RaftError
 
 from __future__ import annotations
 
-__all__ = [
-    "BusyError",
-    "CommandFailedError",
-    "CommitUnconfirmedError",
-    "NotAdmittedError",
-    "NotLeadingError",
-    "PeerError",
-    "ProposalLostError",
-    "RaftConfigurationError",
-    "RaftError",
-    "SecretMismatchError",
-    "StateMachineUnavailableError",
-    "StorageError",
-]
-
 
 class RaftError(Exception):
     """Base class of raft errors. The message is suitable for showing to users."""

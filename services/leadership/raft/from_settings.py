@@ -16,8 +16,6 @@ from services.leadership.raft.config import Address, RaftConfig, TlsFiles
 from services.leadership.raft.errors import RaftConfigurationError
 from services.model.keys import InstanceKey
 
-__all__ = ["http_uri", "member_id", "raft_config", "shared_http_uri"]
-
 _TIMING = Timing(heartbeat=0.1, election_min=0.6, election_max=1.1)
 """A dead leader is replaced in about a second, but a leader survives half a second of CPU starvation."""
 _LOG_FILE = "orchestray-raft.db"

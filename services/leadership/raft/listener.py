@@ -31,8 +31,6 @@ from services.leadership.raft.errors import (
 )
 from services.leadership.raft.own_end import LocalEndpoint
 
-__all__ = ["HANDSHAKE_SECONDS", "Listener"]
-
 _log = structlog.get_logger(__name__)
 
 HANDSHAKE_SECONDS = 2.0

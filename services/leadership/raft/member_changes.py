@@ -15,8 +15,6 @@ from services.leadership.raft.admission import PROTOCOL
 from services.leadership.raft.errors import NotLeadingError, RaftError
 from services.leadership.raft.peers import Peers
 
-__all__ = ["MEMBERS_QUERY", "MemberChanges", "members_reply", "why_change_unsafe"]
-
 MEMBERS_QUERY = b'{"ask":"members"}'
 """Asks for a peer's member list. The first release never replies, so it is never sent a voter list."""
 _REPLY_SECONDS = 1.0

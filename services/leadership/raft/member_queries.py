@@ -20,8 +20,6 @@ from services.host.tasks import TaskSet, cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.raft.errors import PeerError
 
-__all__ = ["QUERY", "REPLY", "MemberQueries", "QueryHandler", "refuse_queries"]
-
 QUERY, REPLY = b"\2", b"\3"
 """The frame types for queries and replies. See ``peers`` for the other types."""
 

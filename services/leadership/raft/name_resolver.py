@@ -13,8 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from services.leadership.raft.config import Address
 from services.leadership.raft.errors import PeerError
 
-__all__ = ["NameResolver"]
-
 _ANSWER_SECONDS = 1.0
 _ADDRESSES_MAX = 4
 

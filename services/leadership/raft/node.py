@@ -32,8 +32,6 @@ from services.leadership.raft.member_changes import MEMBERS_QUERY, members_reply
 from services.leadership.raft.member_queries import QueryHandler, refuse_queries
 from services.leadership.raft.wire import COMMAND_BYTES_MAX
 
-__all__ = ["RaftNode"]
-
 _BACKLOG_MAX = 1024
 _YIELD_SECONDS = 3.0
 _REMOVE_QUERY = b"remove "

@@ -20,8 +20,6 @@ from services.leadership.raft.channel import Channel, check_certificate_name
 from services.leadership.raft.config import RaftConfig, TlsFiles
 from services.leadership.raft.errors import NotAdmittedError, PeerError, RaftConfigurationError
 
-__all__ = ["LocalEndpoint", "verified_tls_contexts"]
-
 _RIVAL_SECONDS = 5.0
 
 

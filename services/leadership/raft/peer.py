@@ -33,8 +33,6 @@ from services.leadership.raft.wire import STANDING, encode, extension_frame
 from services.model.addresses import is_loopback
 from services.model.backoff import Backoff
 
-__all__ = ["PART_BYTES", "Peer"]
-
 _log = structlog.get_logger(__name__)
 
 PART_BYTES = 64 * 1024

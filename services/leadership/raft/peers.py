@@ -23,8 +23,6 @@ from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peer import PART_BYTES, Peer
 from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode, parse_extension
 
-__all__ = ["Peers"]
-
 _LINGER_SECONDS = 1.0
 """The minimum time that a removed member stays connected, so that it receives the reply to its request."""
 

@@ -16,15 +16,6 @@ from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import StorageError
 from services.leadership.raft.storage import Storage
 
-__all__ = [
-    "TERMS_SKIPPED",
-    "LogSummary",
-    "bootstrap_cluster",
-    "new_cluster_id",
-    "read_log_summary",
-    "recover",
-]
-
 TERMS_SKIPPED = 32
 """The number of terms that a recovery skips, because the lost members may have reached later terms. A leader
 detects the locks of terms up to twice this far ahead."""

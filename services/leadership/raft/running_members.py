@@ -12,8 +12,6 @@ from services.leadership.raft.errors import RaftError
 from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peer import Peer
 
-__all__ = ["require_cluster_down"]
-
 
 async def require_cluster_down(config: RaftConfig, others: Iterable[str]) -> None:
     """Raise RaftError if any of ``others`` has a leader, or if enough of them are up to elect one."""

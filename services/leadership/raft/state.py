@@ -7,8 +7,6 @@ from dataclasses import dataclass
 
 from services.leadership.consensus.state import Role
 
-__all__ = ["CatchUpTracker", "PeerState", "RaftState"]
-
 _BEHIND_SECONDS = 2.0
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-__all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "SHUTDOWN", "WAITING_FOR_LEADER", "Member", "MemberStatus"]
-
 LEADER, FOLLOWER, CANDIDATE, SHUTDOWN = "Leader", "Follower", "Candidate", "Shutdown"
 WAITING_FOR_LEADER = "this node is waiting for the raft leader to connect: the other members report a leader"
 

@@ -27,8 +27,6 @@ from services.leadership.consensus.state import LEARNER, HardState, Persist, Sto
 from services.leadership.consensus.voters import ListHistory, ListKind
 from services.leadership.raft.errors import StorageError
 
-__all__ = ["Storage"]
-
 T = TypeVar("T")
 
 _VERSION = 1

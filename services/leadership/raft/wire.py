@@ -20,16 +20,6 @@ from services.leadership.consensus.messages import Entry, Message, Snapshot
 from services.leadership.raft.errors import PeerError
 from services.leadership.raft.member_queries import REPLY
 
-__all__ = [
-    "COMMAND_BYTES_MAX",
-    "SNAPSHOT_BYTES_MAX",
-    "STANDING",
-    "decode",
-    "encode",
-    "extension_frame",
-    "parse_extension",
-]
-
 STANDING = b"\4"
 """The frame type that announces a change in a member's status."""
 COMMAND_BYTES_MAX = 512 * 1024

@@ -29,8 +29,6 @@ from services.store.tags_and_pools import AttributeStore, PoolStore, TagStore
 from services.store.tokens import TokenStore
 from services.store.witnesses import WitnessStore
 
-__all__ = ["NEWER_OPERATIONS", "OPERATIONS", "PARTS", "Operation", "find_operation"]
-
 PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
     "raft": (RaftStateStore, ("begin_log", "begin_term")),
     "instances": (InstanceStore, ("add", "forget")),

@@ -19,8 +19,6 @@ from services.store.errors import StoreRefusedError, StoreUnusableError
 from services.store.rows import upsert
 from services.store.schema import RAFT_NUMBERS, RAFT_STATE
 
-__all__ = ["AlreadyAppliedError", "ApplyingDatabase", "ForeignStoreError", "leave_raft", "log_position"]
-
 T = TypeVar("T")
 
 

@@ -26,17 +26,6 @@ from services.store.schema import (
 )
 from services.version import VERSION
 
-__all__ = [
-    "Backup",
-    "BackupError",
-    "create_backup",
-    "is_in_use",
-    "newest_term",
-    "read_backup",
-    "restore_backup",
-    "write_backup",
-]
-
 _KIND = "orchestray backup"
 _HEADER_BYTES_MAX = 4096
 _INTERRUPTED = "the store was restored from a backup that was taken while this recovery was running"

@@ -15,8 +15,6 @@ from typing import Any
 from services.leadership.replicated_store.agreed_changes import NEWER_OPERATIONS, OPERATIONS, Operation
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 
-__all__ = ["UnknownCommandError", "decode", "encode", "needs_upgrade"]
-
 _NEWER_PREFIXES = tuple(f'{{"op":"{name}",'.encode() for name in NEWER_OPERATIONS)
 _SCALAR_TYPES = (str, int, float, bool, type(None))
 

@@ -19,8 +19,6 @@ from services.store.lease import NAME, read
 from services.store.rows import refuse_stale_term, upsert
 from services.store.schema import LEASE, RAFT_STATE, SETTINGS
 
-__all__ = ["RaftStateStore", "RecordedLeader"]
-
 _log = structlog.get_logger(__name__)
 _URI = "raft_leader_uri"
 _STATE_CHARACTERS_MAX = 400_000  # commands are limited to half a megabyte

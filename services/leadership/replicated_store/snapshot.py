@@ -31,8 +31,6 @@ from services.store.schema import (
     SHARED_SECRETS,
 )
 
-__all__ = ["LOCAL", "NUMBERED", "dump", "pack", "replace_all", "unpack"]
-
 LOCAL = frozenset({KNOWN_INSTANCES.name, NODES.name, RAFT_STATE.name, SHARED_SECRETS.name})
 """Tables that are not replicated: this node's poll results and log position, and shared-store tables."""
 _HISTORY = frozenset(

@@ -35,8 +35,6 @@ from services.store.database import Database
 from services.store.errors import StoreError, StoreRefusedError
 from services.store.schema import RAFT_STATE
 
-__all__ = ["CommandResult", "StoreStateMachine"]
-
 T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)

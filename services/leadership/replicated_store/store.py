@@ -22,8 +22,6 @@ from services.leadership.replicated_store.commands import encode
 from services.store.errors import StoreError, StoreTimeoutError, StoreUnavailableError
 from services.store.store import Store
 
-__all__ = ["Propose", "as_store_error", "make_replicated_store"]
-
 Propose = Callable[[bytes], Awaitable[Any]]
 """A function that commits and applies a command, and returns its result. Raises StoreError."""
 

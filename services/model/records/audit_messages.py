@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-__all__ = ["DowntimeStartedMessage", "TermStartedMessage"]
-
 _DOWNTIME = re.compile(r"owner: (.*?), reason: (.*), until (\S+?)(?:, by .*)?", re.DOTALL)
 _TERM = re.compile(r"(.+) acts with term (\d+)")
 

@@ -12,19 +12,6 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.server_runs import is_same_run
 from services.model.value import Value
 
-__all__ = [
-    "NO_CLUSTER_RECORD",
-    "SEMI_SYNC_FIELDS",
-    "Baseline",
-    "ClusterKind",
-    "ClusterRecord",
-    "Member",
-    "MemberState",
-    "Place",
-    "Role",
-    "WriteState",
-]
-
 
 class ClusterKind(str, Enum):
     ASYNCHRONOUS = "asynchronous"

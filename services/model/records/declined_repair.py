@@ -6,8 +6,6 @@ from dataclasses import dataclass
 
 from services.model.keys import InstanceKey
 
-__all__ = ["DeclinedRepair"]
-
 
 @dataclass(frozen=True, slots=True)
 class DeclinedRepair:

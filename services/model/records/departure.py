@@ -8,8 +8,6 @@ from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.value import Value
 
-__all__ = ["NO_POSITION", "Departure", "DepartureCause", "Position"]
-
 
 class Position(Value, frozen=True):
     """A point in a master's history. ``coordinates`` are used where replicas have no GTIDs."""

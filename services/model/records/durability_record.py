@@ -11,8 +11,6 @@ import msgspec
 from services.model.keys import InstanceKey
 from services.model.value import Value
 
-__all__ = ["NO_RECORD", "DurabilityRecord", "Protection"]
-
 _STORED_START_IF_HELD = 1
 """Stands for ``is_held`` in the stored ``started_at``, because earlier releases reject unknown fields."""
 

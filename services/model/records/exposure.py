@@ -8,8 +8,6 @@ from services.model.plurals import name_list
 from services.model.tags import EXPOSED_READERS
 from services.model.value import Value
 
-__all__ = ["Exposure"]
-
 
 class Exposure(Value, frozen=True, kw_only=True):
     server: InstanceKey

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from enum import Enum
 
-__all__ = ["Note", "NoteCode"]
-
 
 class NoteCode(str, Enum):
     EVIDENCE = "evidence"  # text

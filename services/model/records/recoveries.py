@@ -16,19 +16,6 @@ from enum import Enum
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import NO_KEY, InstanceKey
 
-__all__ = [
-    "AnalysisEntry",
-    "AuditEntry",
-    "BlockedRecovery",
-    "DeposedMaster",
-    "FailureDetection",
-    "JournalEntry",
-    "JournalPhase",
-    "Recovery",
-    "RecoveryStep",
-    "ReportEvent",
-]
-
 ReportEvent = Callable[[str, str, InstanceKey, str], None]
 """A callback that reports an event to operators. Its arguments are kind, message, server and cluster."""
 

@@ -10,17 +10,6 @@ from dataclasses import dataclass
 from services.model.keys import InstanceKey
 from services.model.records.audit_messages import DowntimeStartedMessage
 
-__all__ = [
-    "CandidateRule",
-    "Downtime",
-    "HostAttribute",
-    "HostnameUnresolve",
-    "InstanceTag",
-    "Maintenance",
-    "PoolMember",
-    "RecoveriesDisabled",
-]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CandidateRule:

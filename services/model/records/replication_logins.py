@@ -12,8 +12,6 @@ from enum import IntEnum
 
 from services.model.keys import NO_KEY, InstanceKey
 
-__all__ = ["LoginAttempt", "LoginHistory", "LoginTest", "Occasion", "password_mark"]
-
 _MAX_ATTEMPTS = 40
 _MAX_UNASKED_REFUSALS = 2
 

@@ -22,19 +22,6 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.topology.ancestry import TreeNode
 
-__all__ = [
-    "LOST_IN_RECOVERY",
-    "REBUILDING",
-    "AliasResolver",
-    "AliasesByName",
-    "ClusterClaim",
-    "alias_claims",
-    "is_lost_or_rebuilding",
-    "suggest_aliases",
-    "suggested_alias",
-    "with_aliases",
-]
-
 LOST_IN_RECOVERY = "lost-in-recovery"
 """The downtime reason of servers that a recovery left behind. Such servers suggest no alias."""
 REBUILDING = "rebuild-incomplete"

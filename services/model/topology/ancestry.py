@@ -11,16 +11,6 @@ from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "NO_UUID",
-    "TreeNode",
-    "ancestry_of",
-    "build_trees",
-    "differ_only_in",
-    "errant_transactions",
-    "was_never_polled",
-]
-
 _NEVER_READ = "Unknown"  # the version that the API shows for a server that was never polled successfully
 NO_UUID = "No"  # the UUID that the API shows for a source without one (MariaDB)
 

@@ -16,8 +16,6 @@ from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.model.topology.ancestry import was_never_polled
 
-__all__ = ["JUST_RESTARTED_SECONDS", "may_be_server", "without_binlog_readers"]
-
 JUST_RESTARTED_SECONDS = 60
 """The uptime below which a replica's source may still count its connection from before the restart."""
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable, Iterable
 from typing import Generic, TypeVar
 
-__all__ = ["ChangeLog"]
-
 K = TypeVar("K", bound=Hashable)
 
 

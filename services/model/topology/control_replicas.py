@@ -8,8 +8,6 @@ from collections.abc import Callable, Iterable, Iterator
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["control_replicas"]
-
 _PER_GROUP = 2
 
 

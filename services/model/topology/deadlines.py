@@ -6,8 +6,6 @@ import heapq
 
 from services.model.keys import InstanceKey
 
-__all__ = ["Deadlines"]
-
 
 class Deadlines:
     """Holds at most one deadline per server. Postponing a deadline repeatedly adds nothing to the queue."""

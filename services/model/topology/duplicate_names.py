@@ -20,8 +20,6 @@ from services.model.keys import InstanceKey
 from services.model.reported_replica import ReportedReplica
 from services.model.topology.ancestry import was_never_polled
 
-__all__ = ["possible_duplicates", "without_duplicates"]
-
 _STARTED_WITHIN_SECONDS = 3.0
 
 _Names = defaultdict[InstanceKey, dict[InstanceKey, InstanceKey]]

@@ -8,8 +8,6 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 
-__all__ = ["equivalent_coordinates"]
-
 Place = tuple[InstanceKey, BinlogCoordinates]
 
 

@@ -9,8 +9,6 @@ from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 
-__all__ = ["GROUP_FIELDS", "with_primaries"]
-
 GROUP_FIELDS = ("replication_group_primary_key", "replication_group_name", "replication_group_member_state")
 """The fields that `with_primaries` can change."""
 

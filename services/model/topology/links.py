@@ -14,8 +14,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.ancestry import NO_UUID, was_never_polled
 
-__all__ = ["Links"]
-
 L = TypeVar("L")
 _Link = InstanceKey | str
 """The value that linked servers share: a source key, or the UUID of a server or group."""

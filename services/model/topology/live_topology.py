@@ -31,8 +31,6 @@ from services.model.topology.places import (
 )
 from services.model.topology.snapshot import Topology, TopologyChanges
 
-__all__ = ["LiveTopology"]
-
 
 class LiveTopology:
     """The current topology of the caller's live mapping of instances. Call ``changed`` after each update.

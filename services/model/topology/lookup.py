@@ -12,8 +12,6 @@ from services.model.addresses import is_address
 from services.model.keys import InstanceKey, InvalidInstanceKeyError, same_host
 from services.model.topology.tree import Cluster, Topology
 
-__all__ = ["cluster_by_alias", "exact_key", "find_cluster", "partial_name_key", "short_name_key"]
-
 
 def exact_key(topology: Topology, key: InstanceKey) -> InstanceKey:
     """Return the known key for any name of a server, ignoring case and IPv6 notation, or else ``key``."""

@@ -18,8 +18,6 @@ from services.model.records.departure import NO_POSITION
 from services.model.server_runs import is_same_run
 from services.model.tags import TAG_FIELDS
 
-__all__ = ["LOSSLESS_TIMEOUT_MS", "as_promoted", "has_lossless_settings", "merge", "merge_difference"]
-
 LOSSLESS_TIMEOUT_MS = 2**32 - 1
 """The semi-sync timeout in ms that counts as infinite. It is the documented maximum, about 49 days."""
 

@@ -23,15 +23,6 @@ from services.model.addresses import is_address, is_loopback
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = [
-    "NamePolicy",
-    "NameTable",
-    "ResolvedName",
-    "mentions_host",
-    "self_reported_key",
-    "with_known_names",
-]
-
 _LOOKUP_METHODS = ("cname", "ip")
 _BY_HOSTNAME = ("default", "hostname", "@@hostname")
 _BY_REPORT = ("report_host", "@@report_host")

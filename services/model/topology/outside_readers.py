@@ -11,8 +11,6 @@ from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.binlog_readers import may_be_server
 
-__all__ = ["outside_readers", "unpolled_replicas"]
-
 
 def outside_readers(source: Instance, members: Iterable[Instance], account: str = "") -> tuple[str, ...]:
     """Return ``user@host`` for each dump thread that no member accounts for, be it a tool or a replica."""

@@ -30,17 +30,6 @@ from services.model.topology.binlog_readers import without_binlog_readers
 from services.model.topology.duplicate_names import without_duplicates
 from services.model.topology.groups import GROUP_FIELDS, with_primaries
 
-__all__ = [
-    "LinkedServers",
-    "Placement",
-    "TreePolicy",
-    "compute_placements",
-    "errant_gtids_of",
-    "next_change",
-    "placement_inputs",
-    "with_derived_fields",
-]
-
 _DUPLICATE_UUID = "duplicate_server_uuid"
 """The problem code for a UUID that another endpoint also reports. orchestrator has no such code."""
 

@@ -17,8 +17,6 @@ from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.topology.ancestry import was_never_polled
 
-__all__ = ["RenderPolicy", "tokens", "topology_tabulated", "topology_tags", "topology_text"]
-
 _LAG_COLUMN = 1
 
 

@@ -13,8 +13,6 @@ from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 
-__all__ = ["Topology", "TopologyChanges"]
-
 # These sort in the same order as InstanceKey, but avoid a Python call for each comparison.
 _by_name = attrgetter("hostname", "port")
 _by_master = attrgetter("master_key.hostname", "master_key.port")

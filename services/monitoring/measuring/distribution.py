@@ -9,8 +9,6 @@ from dataclasses import dataclass
 
 from services.monitoring.measuring.samples import CheckSample
 
-__all__ = ["NO_SPREAD", "SummaryStats", "concurrent_checks", "summary_stats"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SummaryStats:

@@ -8,8 +8,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.monitoring.measuring.poll_minutes import PollMinutes
 
-__all__ = ["TREND_MINUTES", "ReplicationHistory"]
-
 TREND_MINUTES = 30
 _MINUTE = 60
 

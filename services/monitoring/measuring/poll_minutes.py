@@ -11,8 +11,6 @@ from dataclasses import dataclass, field
 from services.model.keys import InstanceKey
 from services.monitoring.measuring.samples import CheckSample
 
-__all__ = ["PollMinute", "PollMinutes"]
-
 _MINUTES = 60
 _MINUTE = 60
 _TIMES_MAX = 5000

@@ -11,8 +11,6 @@ from services.model.keys import InstanceKey, shared_key
 from services.model.value import Value
 from services.monitoring.measuring.totals import Totals
 
-__all__ = ["SAMPLES_KEPT", "CheckSample", "FlushSample", "QuerySample", "Samples"]
-
 SAMPLES_KEPT = 20_000
 
 

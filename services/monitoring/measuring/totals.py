@@ -7,8 +7,6 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-__all__ = ["FAILED", "SUCCEEDED", "Histogram", "Totals"]
-
 SUCCEEDED, FAILED = "success", "failed"
 """The recovery results, named as in orchestrator's metrics."""
 

@@ -16,8 +16,6 @@ from services.model.keys import InstanceKey
 from services.model.poll_reports import FullReport
 from services.monitoring.transport.report_exchange import Sent
 
-__all__ = ["FallbackPolls"]
-
 _SAME_FAILURE_SECONDS = 2.0
 
 

@@ -12,8 +12,6 @@ from msgspec.structs import replace
 from services.model.poll_reports import DeltaReport, FullReport, Report
 from services.monitoring.transport.report_exchange import Sent
 
-__all__ = ["ReportDelays", "with_delay"]
-
 _NEGLIGIBLE_SECONDS = 0.005
 _DRIFT = 0.001
 """The rate at which the clocks of two hosts can drift apart. NTP slews a clock by at most half of this."""

@@ -30,16 +30,6 @@ from services.model.progress import Progress, has_gone_back, progress_of
 from services.model.value import Value
 from services.monitoring.transport.compact_lists import CompactLists
 
-__all__ = [
-    "REPORTS_MAX",
-    "ReceivedReports",
-    "ReportReader",
-    "ReportSender",
-    "Sent",
-    "decode_reports",
-    "encode_reports",
-]
-
 Sent = tuple[InstanceKey, Report]
 
 REPORTS_MAX = 200

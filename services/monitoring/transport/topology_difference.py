@@ -18,8 +18,6 @@ from services.model.topology.snapshot import Topology, TopologyChanges
 from services.model.value import Value
 from services.monitoring.transport.compact_lists import CompactLists
 
-__all__ = ["TopologyDifference", "apply_difference", "difference"]
-
 
 class _Routine(Value, frozen=True, array_like=True, gc=False):
     """The `ROUTINE_FIELDS` of an instance. ``progress`` is None if it is unchanged."""

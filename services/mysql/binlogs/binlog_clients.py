@@ -5,8 +5,6 @@ from __future__ import annotations
 from services.mysql.binlogs.row_events import decompress_payload
 from services.mysql.binlogs.row_images import UnreadableEventError
 
-__all__ = ["ClientTracker"]
-
 _BODY = 19
 _WITH_THREAD_ID = frozenset({2, 18, 165})
 """Event types: query, the statement of LOAD DATA, and MariaDB's compressed query."""

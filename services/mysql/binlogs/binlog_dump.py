@@ -17,16 +17,6 @@ from services.mysql.connection import Connection
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_text
 
-__all__ = [
-    "DumpError",
-    "DumpRequest",
-    "DumpResult",
-    "dump_tail",
-    "dump_transactions",
-    "prepare_dump",
-    "why_cannot_serve",
-]
-
 _STATEMENT_SECONDS = 10.0
 _COM_BINLOG_DUMP, _COM_BINLOG_DUMP_GTID = 0x12, 0x1E
 _NON_BLOCK, _ANNOTATE_ROWS = 1, 2

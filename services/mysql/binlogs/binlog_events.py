@@ -15,8 +15,6 @@ from services.mysql.binlogs.binlog_clients import ClientTracker
 from services.mysql.binlogs.row_events import has_checksum
 from services.mysql.binlogs.row_images import Cursor, read_table_name
 
-__all__ = ["TooLargeError", "TransactionCopier", "encode_gtids"]
-
 _MAGIC = b"\xfebin"
 _HEADER = struct.Struct("<IBI")  # timestamp, type, server id
 _END_POSITION, _BODY = 13, 19

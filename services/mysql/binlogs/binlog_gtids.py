@@ -18,14 +18,6 @@ from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.polling.poll import PolledServer
 
-__all__ = [
-    "LocateError",
-    "binlog_start_gtids",
-    "binlogs_containing",
-    "locate_in_binary_logs",
-    "read_binlog_start_gtids",
-]
-
 _STATEMENT_SECONDS = 10.0
 _TOTAL_SECONDS = 60.0
 _EVENTS_READ = 4

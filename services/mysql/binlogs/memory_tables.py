@@ -19,8 +19,6 @@ from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_text
 from services.mysql.privileges import SHOW_GRANTS, is_granted, sees_all_tables
 
-__all__ = ["open_memory_tables", "prove_emptying", "read_memory_tables"]
-
 _CONNECT_SECONDS = 5.0
 _READ_SECONDS = 15.0
 _MAX_BYTES = 16 * 2**20

@@ -22,8 +22,6 @@ from services.planning.rejoin.expressions import Expression
 from services.planning.rejoin.rewind_checks import ServerFacts
 from services.planning.rejoin.rewind_tables import ForeignKey, Table
 
-__all__ = ["count_open_transactions", "read_rewind_facts"]
-
 _SECONDS = 30.0
 _OTHER_ENGINES = (
     "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) AS name FROM information_schema.TABLES "

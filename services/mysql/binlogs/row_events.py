@@ -25,8 +25,6 @@ from services.mysql.binlogs.row_images import (
     read_image,
 )
 
-__all__ = ["ParsedLog", "decompress_payload", "has_checksum", "parse_transactions", "undo_statements"]
-
 _HEADER = struct.Struct("<IBIIIH")  # timestamp, type, server id, size, end position, flags
 _CHECKSUM_BYTES = 4
 _QUERY, _ROTATE, _FORMAT, _XID, _TABLE_MAP, _GTID, _PAYLOAD, _MARIADB_GTID = 2, 4, 15, 16, 19, 33, 40, 162

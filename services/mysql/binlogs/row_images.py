@@ -7,17 +7,6 @@ from typing import NamedTuple
 
 from services.model.row_changes import Image, TableName
 
-__all__ = [
-    "Cursor",
-    "TableMap",
-    "UnreadableEventError",
-    "encode_bits",
-    "encode_image",
-    "encode_integer",
-    "read_image",
-    "read_table_name",
-]
-
 _INTEGER_BYTES = {0xFC: 2, 0xFD: 3, 0xFE: 8}
 _FIXED_BYTES = {1: 1, 2: 2, 3: 4, 8: 8, 9: 3, 10: 3, 13: 1, 14: 3}
 """By type: the integers, DATE and YEAR. The old temporal types are absent, as they can hide a precision."""

@@ -10,8 +10,6 @@ from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_file
 
-__all__ = ["was_shut_down_cleanly"]
-
 _SECONDS = 10.0
 _EVENTS_PER_QUERY = 5000
 _FIRST_POSITION = 4

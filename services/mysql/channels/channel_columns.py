@@ -13,8 +13,6 @@ from services.mysql.channels.channel_options import CHANNEL_OPTIONS
 from services.mysql.connection import Row
 from services.mysql.protocol.column_values import text
 
-__all__ = ["FILTER_COLUMNS", "ColumnKind", "classify", "unknown_settings", "unsupported_settings"]
-
 
 class ColumnKind(Enum):
     COPIED = auto()

@@ -11,8 +11,6 @@ from dataclasses import dataclass
 
 from services.mysql.literals import quoted_text
 
-__all__ = ["CHANNEL_OPTIONS", "ChannelOption", "parse_channel_options"]
-
 _UNSUPPORTED = (1000,)
 
 

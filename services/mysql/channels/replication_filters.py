@@ -12,8 +12,6 @@ from services.mysql.dialect import Dialect
 from services.mysql.literals import quoted_text
 from services.mysql.protocol.column_values import named_values, text
 
-__all__ = ["clear_server_filters", "filter_statements", "filters_of", "server_filters"]
-
 _COLUMNS = {column.upper(): column for column in FILTER_COLUMNS}
 
 

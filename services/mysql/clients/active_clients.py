@@ -7,8 +7,6 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, Row
 from services.planning.setup.proxy_account import CHECK_USER
 
-__all__ = ["count_active_clients", "has_waiting_client", "is_idle", "list_connections"]
-
 _QUERY_SECONDS = 2.0
 _IDLE_SECONDS = 3
 """A connection that has been idle for this long, such as a monitoring agent's, is not waited for."""

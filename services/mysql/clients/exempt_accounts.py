@@ -10,8 +10,6 @@ from services.mysql.connection import Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import StatementError
 
-__all__ = ["ExemptAccount", "ExemptAccounts", "read_exempt_accounts"]
-
 _ACCESS_BITS = {"SUPER": 1 << 15, "READ_ONLY ADMIN": 1 << 33}
 """The bits of ``mysql.global_priv``. Only that table shows the privileges of roles."""
 _LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1"})

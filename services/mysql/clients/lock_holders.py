@@ -10,8 +10,6 @@ from services.model.plurals import name_list
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import StatementError
 
-__all__ = ["find_lock_holder", "name_sessions"]
-
 _HOLDERS = (
     "SELECT PROCESSLIST_ID AS id FROM performance_schema.metadata_locks JOIN performance_schema.threads "
     "ON THREAD_ID = OWNER_THREAD_ID WHERE LOCK_STATUS = 'GRANTED' AND (OBJECT_TYPE IN ('GLOBAL', 'COMMIT') "

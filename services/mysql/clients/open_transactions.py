@@ -14,8 +14,6 @@ from dataclasses import dataclass
 from services.mysql.connection import Row
 from services.mysql.errors import UNCONVERTIBLE_TEXT, StatementError
 
-__all__ = ["OpenTransaction", "read_open_transactions"]
-
 # trx_started is in the server's system time zone, regardless of the session's time zone.
 _TABLE = (
     "SELECT trx_mysql_thread_id AS id, trx_state AS state, trx_rows_modified AS changes, "

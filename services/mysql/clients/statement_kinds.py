@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from itertools import pairwise
 
-__all__ = ["READ_LOCK_STATES", "STATEMENT_TAG", "changes_replication", "is_foreign_write", "is_read"]
-
 READ_LOCK_STATES = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
 """The states of sessions that wait for a global read lock or a backup lock."""
 STATEMENT_TAG = "/* orchestray term="

@@ -18,20 +18,6 @@ from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 from services.mysql.protocol.column_values import flag, strip_newlines, text
 
-__all__ = [
-    "DISK_FULL_STATES",
-    "LOCK_WAIT_STATES",
-    "apply_ciphersuites",
-    "apply_gtid_assignment",
-    "apply_replica_status",
-    "apply_stored_login",
-    "apply_worker_states",
-    "channel_from_row",
-    "default_channel",
-    "format_filter_rules",
-    "may_hide_lock_wait",
-]
-
 _FILTERS = (
     "Replicate_Do_DB",
     "Replicate_Ignore_DB",

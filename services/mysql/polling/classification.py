@@ -30,8 +30,6 @@ from services.mysql.protocol.column_values import decoded_values
 from services.mysql.protocol.reserved_connection import is_reserved
 from services.mysql.protocol.session_state import USER_QUERIES
 
-__all__ = ["Classifier", "ClassifyingQueries"]
-
 _LAG = "replication_lag_seconds"
 _CLASSES_SECONDS = 10.0
 _PAUSE_MAX_SECONDS = 60.0

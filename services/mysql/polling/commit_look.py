@@ -29,8 +29,6 @@ from services.mysql.dialect import Dialect
 from services.mysql.errors import UNCONVERTIBLE_TEXT, MySQLError, StatementError
 from services.mysql.protocol.column_values import named_values
 
-__all__ = ["CommitSampler", "is_writable_master"]
-
 _PAUSE_SECONDS = (4.0, 60.0)
 _FIRST_PAUSE_SECONDS, _SAMPLE_SECONDS, _LOCKED_SECONDS = 0.001, 0.1, 2.5
 _COUNTERS = (

@@ -19,16 +19,6 @@ from services.mysql.polling.channels_from_rows import channel_from_row
 from services.mysql.polling.poll_queries import Topic
 from services.mysql.protocol.column_values import flag, named_values, text
 
-__all__ = [
-    "are_external",
-    "external_channel",
-    "in_other_domains",
-    "is_later_position",
-    "is_rewound",
-    "skipped_positions",
-    "with_skipped",
-]
-
 _ID_LISTS = re.compile(r"Replicate_(\w+_Ids)")
 _ACCOUNT = re.compile(r"'[^'\\]*'@'[^'\\]*'")
 

@@ -17,8 +17,6 @@ from services.model.instance_fields import with_fields
 from services.mysql.connection import Row
 from services.mysql.protocol.column_values import text
 
-__all__ = ["GroupBacklog"]
-
 T = TypeVar("T")
 
 _MAX_MARKS = 1000

@@ -38,16 +38,6 @@ from services.mysql.polling.poll_queries import CLONE_VARIABLE, NEWER_SOURCE, ST
 from services.mysql.privileges import account_of, is_granted, missing_feature_privileges, missing_privileges
 from services.mysql.protocol.column_values import flag, named_values, text
 
-__all__ = [
-    "Answers",
-    "DiscoveryPolicy",
-    "apply_binlog_status",
-    "discovered_replicas",
-    "instance_from_poll",
-    "parse_binlog_start",
-    "registered_replicas",
-]
-
 Answers = Mapping[Topic, list[Row]]
 _DUMP = "Binlog Dump"
 _SCHEDULER = "event_scheduler"

@@ -15,16 +15,6 @@ from services.mysql.connection import Row
 from services.mysql.polling.poll_queries import GALERA_PROVIDER, REFUSED_CONNECTIONS
 from services.mysql.protocol.column_values import flag, named_values, strip_newlines, text
 
-__all__ = [
-    "apply_galera",
-    "apply_group",
-    "apply_master_settings",
-    "apply_semi_sync",
-    "apply_settings",
-    "apply_variables",
-    "is_galera",
-]
-
 _GALERA_STATES = {"1": "RECOVERING", "2": "ONLINE", "3": "ONLINE", "4": "ONLINE"}
 """The member state for each wsrep_local_state. A donor, and a node that has just been one, keep working."""
 _NO_GROUP: dict[str, Any] = {

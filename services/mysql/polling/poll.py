@@ -56,8 +56,6 @@ from services.mysql.protocol.text_protocol import Result, query_packet
 from services.mysql.watching.heartbeat import Heartbeat
 from services.mysql.watching.quiet_watch import QuietCommand
 
-__all__ = ["HELLO", "PartialPollError", "PolledServer"]
-
 HELLO = "SELECT @@global.version AS version, @@global.performance_schema AS performance_schema"
 """The first statement on a connection. Its result determines which statements are used afterwards."""
 

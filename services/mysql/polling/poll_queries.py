@@ -11,26 +11,6 @@ from services.model.master_settings import CLOSING_NAMES, VARIABLE_NAMES
 from services.mysql.dialect import Dialect
 from services.mysql.privileges import SHOW_GRANTS
 
-__all__ = [
-    "CLONE_VARIABLE",
-    "CLOSING_SETTINGS_QUERY",
-    "GALERA_PROVIDER",
-    "GALERA_QUERIES",
-    "NEWER_SOURCE",
-    "READER_COUNTS",
-    "REFUSED_CONNECTIONS",
-    "SEMI_SYNC_VARIABLES",
-    "STRICT_MODE",
-    "WRITABLE_START_QUERY",
-    "PollQuery",
-    "Topic",
-    "batch_statement",
-    "external_channel_queries",
-    "poll_queries",
-    "regular_queries",
-    "semi_sync_query",
-]
-
 STRICT_MODE = "pxc_strict_mode"
 """A Percona XtraDB Cluster variable. ENFORCING prohibits GET_LOCK; MASTER is the same but allows it."""
 NEWER_SOURCE = "replica_allow_higher_version_source"

@@ -14,8 +14,6 @@ from services.mysql.polling.poll_queries import PollQuery, Topic
 from services.mysql.polling.reply_pattern import ReplyPattern
 from services.mysql.protocol.text_protocol import Result, TextRow
 
-__all__ = ["ProgressReader", "has_plain_progress"]
-
 _READ = (
     "gtid_executed", "gtid_binlog_state", "gtid_slave_pos", "File", "Position", "Source_Log_File",
     "Read_Source_Log_Pos", "Relay_Source_Log_File", "Exec_Source_Log_Pos", "Relay_Log_File", "Relay_Log_Pos",

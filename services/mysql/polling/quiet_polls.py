@@ -13,8 +13,6 @@ from services.mysql.polling.commit_look import CommitSampler, is_writable_master
 from services.mysql.polling.poll import PolledServer
 from services.mysql.watching.quiet_watch import QuietCommand
 
-__all__ = ["QuietPolls"]
-
 
 class QuietPolls:
     """The polls that follow the reported poll ``base``, at the latest ``until`` that monotonic time.

@@ -7,8 +7,6 @@ from functools import lru_cache
 
 from services.mysql.protocol.text_protocol import NULL, MalformedError, Result, read_int
 
-__all__ = ["Cell", "Gaps", "ReplyPattern"]
-
 Cell = tuple[int, int, str]
 """The numbers of a result and of a row, and the name of a column."""
 Gaps = Callable[[int, int], Collection[str]]

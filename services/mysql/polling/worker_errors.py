@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import StatementError
 
-__all__ = ["STOPPED_BY_ANOTHER_WORKER", "WorkerErrors"]
-
 STOPPED_BY_ANOTHER_WORKER = 3030
 """The error of a worker that stopped because another one failed. The status may show it, hiding the cause."""
 

@@ -14,8 +14,6 @@ from services.model.server_runs import is_same_run
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError, LostError, StatementError
 
-__all__ = ["AdminPort"]
-
 _LOGIN_SECONDS = 2.0
 _IDENTITY = (
     "SELECT @@global.hostname AS host, @@global.server_id AS id, UNIX_TIMESTAMP() AS now "

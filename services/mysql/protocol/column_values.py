@@ -7,8 +7,6 @@ from typing import Any
 
 from services.mysql.connection import Row
 
-__all__ = ["decoded_values", "flag", "named_values", "strip_newlines", "text"]
-
 
 def decoded_values(row: Row) -> list[Any]:
     """Return a row of a configured query. The driver leaves the values of binary columns as bytes."""

@@ -14,8 +14,6 @@ from collections.abc import Callable, Sequence
 from services.host.timers import call_later
 from services.mysql.protocol.text_protocol import ReplyReader, Result
 
-__all__ = ["ClosedError", "Exchange", "NoReplyError"]
-
 _CHUNK_BYTES = 2**16
 
 

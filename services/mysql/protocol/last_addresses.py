@@ -7,8 +7,6 @@ from typing import NamedTuple
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 
-__all__ = ["LastAddress", "last_address", "remember_address", "remember_server"]
-
 _MAX_SERVERS = 50_000
 
 

@@ -11,8 +11,6 @@ from services.mysql.connection import Connection, Row
 from services.mysql.errors import StatementError
 from services.mysql.protocol.column_values import named_values
 
-__all__ = ["CONNECTION_USE", "count_free_connections", "is_reserved"]
-
 CONNECTION_USE = "SHOW GLOBAL STATUS LIKE 'Threads_connected'; SHOW GLOBAL VARIABLES LIKE 'max_connections'"
 _READINGS = 3
 """A client that is being refused counts as connected for a moment."""

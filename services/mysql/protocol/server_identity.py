@@ -19,14 +19,6 @@ from services.model.topology.name_table import NamePolicy, self_reported_key
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
 
-__all__ = [
-    "ReportedNameVerifier",
-    "is_other_server",
-    "is_same_server",
-    "resolved_name",
-    "why_not_same_server",
-]
-
 _log = structlog.get_logger(__name__)
 
 _LOOKUPS = Lookups("names", threads=16)

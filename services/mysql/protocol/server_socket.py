@@ -18,17 +18,6 @@ from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
 
-__all__ = [
-    "SERVER_THREADS",
-    "ThreadPools",
-    "allowed_addresses",
-    "await_greeting",
-    "connected_socket",
-    "discard_result",
-    "os_error_text",
-    "speaks_http",
-]
-
 _Addresses = list[tuple[socket.AddressFamily, Any]]
 _GREETING_PEEK_BYTES = 64
 _GREETING_VERSIONS = (0x09, 0x0A, 0xFF)  # protocol 9, 10, or an error packet

@@ -20,14 +20,6 @@ from services.mysql.errors import CLEARTEXT_REFUSED
 if TYPE_CHECKING:
     from typing_extensions import Buffer
 
-__all__ = [
-    "CHARSET_ONLY",
-    "OWN_SQL_MODE",
-    "OWN_STATEMENTS",
-    "USER_QUERIES",
-    "SessionDriver",
-    "changed_driver_interfaces",
-]
 
 CHARSET_ONLY = "SET NAMES utf8mb4"
 """The setup for a peer that speaks the protocol but is not a database server."""

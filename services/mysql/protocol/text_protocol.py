@@ -12,19 +12,6 @@ from functools import lru_cache
 
 from services.model.value import Value
 
-__all__ = [
-    "NULL",
-    "PING",
-    "QUIT",
-    "ErrorReply",
-    "MalformedError",
-    "ReplyReader",
-    "Result",
-    "TextRow",
-    "query_packet",
-    "read_int",
-]
-
 TextRow = dict[str, str | None]
 
 PING = b"\x01\x00\x00\x00\x0e"

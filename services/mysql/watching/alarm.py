@@ -8,8 +8,6 @@ from collections.abc import Callable
 
 from services.host.timers import call_later
 
-__all__ = ["Alarm", "ReplyTimeout"]
-
 _LOOP_LAG_FRACTION = 0.25
 """If the timer fires late by this fraction of the timeout, the reply may have arrived but not been read."""
 _MAX_RESTARTS = 3

@@ -5,8 +5,6 @@ from __future__ import annotations
 from services.model.instance import Observation
 from services.mysql.watching.pacer import Pacer
 
-__all__ = ["FairTimeouts"]
-
 _FACTOR_MAX = 8
 _ATTENTIVE_SHARE = 0.75
 

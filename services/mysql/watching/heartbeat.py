@@ -15,8 +15,6 @@ from services.mysql.polling.reply_pattern import ReplyPattern
 from services.mysql.protocol.text_protocol import PING, Result, query_packet
 from services.mysql.watching.quiet_watch import QuietCommand
 
-__all__ = ["AcknowledgementWatch", "Heartbeat", "has_semi_sync_changed", "heartbeat_query"]
-
 _POLLED_BEATS = range(1, 12)
 _COMMIT_COUNTERS = ("wait_sessions", "yes_tx")
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import Literal
 
-__all__ = ["Lane"]
-
 
 class Lane:
     """Waits for a shared semaphore. In a mass failure that can take a minute, so the wait can be skipped."""

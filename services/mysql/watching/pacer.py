@@ -14,8 +14,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum
 
-__all__ = ["Pacer", "Rank", "Turn"]
-
 _TICK_SECONDS = 0.05
 _WINDOW_SECONDS = 0.5
 _LATE_SHARE = 0.3

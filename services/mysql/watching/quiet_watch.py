@@ -22,8 +22,6 @@ from services.mysql.watching.alarm import Alarm
 from services.mysql.watching.pacer import Pacer, Rank, Turn
 from services.mysql.watching.watch_policy import WatchPolicy
 
-__all__ = ["QuietCommand", "QuietHooks", "QuietWatch", "SentCommand"]
-
 _PING_PATIENCE, _POLL_PATIENCE = 1 / 8, 1 / 2
 """How long a reply may take, as a fraction of the heartbeat: half the time until a watcher would react."""
 _PING_MOMENTS = 4

@@ -35,8 +35,6 @@ from services.mysql.watching.pacer import Pacer
 from services.mysql.watching.quiet_watch import SentCommand
 from services.mysql.watching.watch_policy import WatchPolicy
 
-__all__ = ["CheckHooks", "Report", "ServerChecks"]
-
 _PING_OVERDUE = 0.25
 """A ping is overdue after this fraction of the heartbeat interval."""
 

@@ -16,8 +16,6 @@ from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError
 from services.mysql.protocol.reserved_connection import is_reserved
 
-__all__ = ["StandbyConnections"]
-
 _MAX_CONCURRENT_LOGINS = 16
 _LOGIN_SECONDS = 2.0
 _LIFETIME_SECONDS = 60.0

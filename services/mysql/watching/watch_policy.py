@@ -9,8 +9,6 @@ from services.model.topology.name_table import NamePolicy
 from services.mysql.polling.classification import ClassifyingQueries
 from services.mysql.polling.instance_from_answers import DiscoveryPolicy
 
-__all__ = ["DEAD_AT_ONCE", "WatchPolicy"]
-
 DEAD_AT_ONCE = 32
 _LONGEST_TURN_POLLS = 20
 _BACKOFF_AFTER_FAILURES = 12

@@ -17,8 +17,6 @@ from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 
-__all__ = ["AheadReplica", "find_ahead_replicas"]
-
 
 @dataclass(frozen=True, slots=True)
 class AheadReplica:

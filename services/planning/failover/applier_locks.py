@@ -6,15 +6,6 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-__all__ = [
-    "Client",
-    "LockClues",
-    "changed_tables",
-    "holder_by_elimination",
-    "is_backup_lock",
-    "locks_conflict",
-]
-
 _WRITES = ("SHARED_WRITE", "SHARED_WRITE_LOW_PRIO")
 _CONFLICTS = {
     "INTENTION_EXCLUSIVE": ("SHARED",),

@@ -37,8 +37,6 @@ from services.planning.ranking import PromotionOption, may_run_applier, rank
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ApplierOptions
 
-__all__ = ["plan_deferred_stops", "plan_drain", "plan_freeze", "plan_promotion", "prepend_read_only_step"]
-
 
 def plan_freeze(cluster_id: str, failed: Instance, replicas: Sequence[Instance]) -> FailoverPlan:
     """Plan to stop all IO threads. Unreachable replicas are skipped, and handled by the promotion plan."""

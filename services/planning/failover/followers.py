@@ -28,16 +28,6 @@ from services.planning.semi_sync.replica_selection import (
 )
 from services.planning.unlogged_successor import cut_off_reasons, starved_replicas
 
-__all__ = [
-    "Followers",
-    "add_downstream_replicas",
-    "blocked_commits_warning",
-    "is_lossless_failover",
-    "plan_followers",
-    "planned_semi_sync",
-    "stays_stopped",
-]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Followers:

@@ -20,8 +20,6 @@ from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DurabilityOptions, SemiSyncOptions
 
-__all__ = ["LateFollowers", "Promotion", "plan_late_followers"]
-
 
 @dataclass(frozen=True, slots=True)
 class Promotion:

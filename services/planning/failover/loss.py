@@ -17,8 +17,6 @@ from services.model.topology.outside_readers import outside_readers
 from services.planning.candidates import Candidate
 from services.planning.frozen_cluster import FrozenCluster
 
-__all__ = ["Loss", "describe_known_loss", "estimate_loss", "known_exposure"]
-
 _MAX_CHARACTERS = 1000
 
 

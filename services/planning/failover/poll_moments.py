@@ -20,8 +20,6 @@ from services.model.instance import Instance, ThreadState
 from services.model.log_prefix import LogPrefix
 from services.model.rejoin_state import unsent_transactions
 
-__all__ = ["are_in_step", "extrapolate_replicas"]
-
 _Advancer = Callable[[Instance, "Instance | None", Sequence[Instance]], Instance]
 """Advances a replica, given its source (None if polled earlier) and the replicas that were polled later."""
 _POLL_TOLERANCE_SECONDS = 1.0

@@ -35,8 +35,6 @@ from services.planning.step_options import ApplierOptions, RepointOptions, SemiS
 from services.planning.unlogged_successor import cut_off_stages, starved_replicas
 from services.planning.writable_steps import writable_step
 
-__all__ = ["add_repoints", "build_promotion_plan", "unblock_appliers"]
-
 
 def build_promotion_plan(
     option: PromotionOption,

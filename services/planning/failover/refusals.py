@@ -32,19 +32,6 @@ from services.planning.semi_sync.commit_holders import (
     with_latest_departures,
 )
 
-__all__ = [
-    "MAX_ABANDONED_TRANSACTIONS",
-    "accept_loss_advice",
-    "check_abandoned_backlog",
-    "check_acknowledged_writes",
-    "check_cluster_preconditions",
-    "check_required_gtids",
-    "missing_required_gtids",
-    "no_candidate_advice",
-    "refused_loss_advice",
-    "with_relay_log_advice",
-]
-
 MAX_ABANDONED_TRANSACTIONS = 1000
 _MAX_ABANDONED_BYTES = 2**20
 

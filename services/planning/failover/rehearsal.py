@@ -20,8 +20,6 @@ from services.planning.frozen_cluster import FrozenCluster, acknowledges, indire
 from services.planning.mysql_shell import shell_warning
 from services.planning.plan import FailoverPlan, Refusal, Step
 
-__all__ = ["Rehearsal", "caveats", "rehearse"]
-
 _FIRST_PROMOTION_STEP = 100
 _SEMI_SYNC_REPLICA_CHECKS: tuple[tuple[Callable[[Instance], bool], str], ...] = (
     (

@@ -15,8 +15,6 @@ from services.planning.plan import FailoverPlan, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, SemiSyncOptions
 
-__all__ = ["can_skip_slow_replica", "plan_fetch", "plan_substitutes", "policy_after_failure"]
-
 
 def policy_after_failure(
     policy: PromotionPolicy, step: Step, reason: str, *, is_slow: bool, is_own_fault: bool

@@ -18,8 +18,6 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.fitness import why_closed
 from services.planning.frozen_cluster import FrozenCluster
 
-__all__ = ["may_stay_master"]
-
 
 def may_stay_master(frozen: FrozenCluster, policy: PromotionPolicy, polled: Sequence[Instance]) -> bool:
     """Return whether the failed master has all its data, and takes writes once its replicas reconnect.

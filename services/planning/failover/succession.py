@@ -37,8 +37,6 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import OldMasterOptions
 from services.planning.unlogged_successor import starved_replicas, why_logs_needed
 
-__all__ = ["SuccessionCheck"]
-
 
 class SuccessionCheck:
     """Checks a failover against the cluster record, and adjusts ``frozen`` and ``policy`` for the ranking."""

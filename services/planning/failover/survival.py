@@ -25,8 +25,6 @@ from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 
-__all__ = ["OutagePrediction", "Outcome", "predict_commits", "predict_outages", "while_paused"]
-
 
 class Outcome(str, Enum):
     WRITES_CONTINUE = "writes-continue"

@@ -22,8 +22,6 @@ from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import promotion_rule_rank
 from services.planning.frozen_cluster import acknowledges
 
-__all__ = ["Witness", "choose_witnesses"]
-
 
 @dataclass(frozen=True, slots=True)
 class Witness:

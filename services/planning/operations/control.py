@@ -24,8 +24,6 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import KillOptions, ReadOnlyOptions
 from services.planning.writable_steps import writable_step
 
-__all__ = ["CONTROLS", "Control", "make_writable_steps", "plan_control"]
-
 
 def _no_objection(_subject: Subject) -> str:
     return ""

@@ -14,21 +14,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads
 
-__all__ = [
-    "disable",
-    "enable",
-    "errant_data_notes",
-    "inject",
-    "reset",
-    "skip",
-    "skip_notes",
-    "why_not_disable",
-    "why_not_enable",
-    "why_not_inject",
-    "why_not_reset",
-    "why_not_skip",
-]
-
 _MAX_INJECTED = 10_000
 _Steps = tuple[Step, ...]
 

@@ -10,8 +10,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import PurgeOptions
 
-__all__ = ["flush", "purge", "purge_notes", "why_no_binary_log", "why_not_purge"]
-
 _LATEST = "latest"
 
 

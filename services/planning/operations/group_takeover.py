@@ -18,8 +18,6 @@ from services.planning.fitness import drawbacks, why_closed, why_unrouted
 from services.planning.plan import Plan, Refusal, in_sequence
 from services.planning.writable_steps import group_primary_step
 
-__all__ = ["plan_group_takeover"]
-
 _CURRENT_SECONDS = 1
 _PATCH_COUNTS_SINCE = (8, 0, 17)
 """A group with an older member compares only the major versions."""

@@ -23,17 +23,6 @@ from services.planning.relocation.moves import MOVES, MoveRequest, plan_move
 from services.planning.semi_sync.policy_changes import due_plans
 from services.planning.semi_sync.transitions import Transition
 
-__all__ = [
-    "OPERATION_KINDS",
-    "TAKEOVERS",
-    "Driver",
-    "Hooks",
-    "OperationKind",
-    "kind_of",
-    "names_run_by",
-    "plan_operation",
-]
-
 Planner = Callable[[OperationRequest, Instance, tuple[Instance, ...], OperationPolicy], Plan | Refusal]
 
 

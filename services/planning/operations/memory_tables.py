@@ -15,16 +15,6 @@ from services.planning.rejoin.copy_checks import SHOW_TABLES_GRANT
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import Threads
 
-__all__ = [
-    "OUT_OF_ORDER",
-    "reconcile",
-    "reconcile_warning",
-    "restart_effect",
-    "restart_notes",
-    "why_not_reconcile",
-    "why_restart_would_stop",
-]
-
 OUT_OF_ORDER = 1950
 """The error of a MariaDB replica under gtid_strict_mode, once it has logged a transaction of its own."""
 _KEEP_LOGS = "GRANT BINLOG ADMIN ON *.* to orchestray's account"

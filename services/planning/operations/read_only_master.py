@@ -9,8 +9,6 @@ from services.planning.plan import Plan, in_sequence
 from services.planning.relocation.move_checks import Servers
 from services.planning.relocation.orphans import EarlierRounds
 
-__all__ = ["plan_make_writable"]
-
 
 def plan_make_writable(master: InstanceKey, servers: Servers, _before: EarlierRounds) -> Plan:
     """Plan to make a read-only master writable. The plan's successor is the master itself."""

@@ -12,8 +12,6 @@ from services.planning.operations.takeover import TakeoverPolicy
 from services.planning.rejoin.rejoin import RejoinRules
 from services.planning.relocation.move_checks import Servers
 
-__all__ = ["OperationPolicy", "OperationRequest"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationRequest:

@@ -9,8 +9,6 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.planning.plan import Plan
 
-__all__ = ["OperationResult"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperationResult:

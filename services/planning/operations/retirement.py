@@ -23,8 +23,6 @@ from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, SemiSyncOptions
 
-__all__ = ["RETIRE", "plan_retirement"]
-
 RETIRE = "retire"
 
 

@@ -15,8 +15,6 @@ from services.planning.semi_sync.blocking_check import first_shortage, shortages
 from services.planning.step_kinds import MOVING, StepKind
 from services.planning.step_options import NO_OPTIONS
 
-__all__ = ["review_logins", "review_plan"]
-
 _RECONNECTING_KINDS = MOVING | {
     StepKind.START_REPLICATION,
     StepKind.RESTART_RECEIVER,

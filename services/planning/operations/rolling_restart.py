@@ -21,8 +21,6 @@ from services.planning.operations.routine_checks import Absence, absence_of, why
 from services.planning.semi_sync.planned_stops import awaits_suspension
 from services.planning.setup.model import ServerSetup
 
-__all__ = ["Action", "RestartPlan", "Turn", "plan_rolling_restart"]
-
 
 class Action(str, Enum):
     RESTART = "restart"

@@ -12,8 +12,6 @@ from services.planning.failover.survival import Outcome, predict_commits
 from services.planning.frozen_cluster import is_receiving
 from services.planning.semi_sync.planned_stops import must_prepare_stop
 
-__all__ = ["Absence", "absence_of", "why_unsupported"]
-
 _STALLED_SECONDS = 2.0
 _BACKLOG_BYTES = 256 * 2**20
 """More than a busy master writes between its own poll and that of its replica."""

@@ -11,8 +11,6 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ExternalOptions
 
-__all__ = ["ask_write_gate", "detach_steps", "warning", "why_not_promote"]
-
 
 def ask_write_gate(subject: Subject) -> WriteDecision:
     master = subject.instance

@@ -49,8 +49,6 @@ from services.planning.unlogged_successor import (
 )
 from services.planning.writable_steps import writable_step
 
-__all__ = ["ACCEPT_LOSS", "END_TRANSACTIONS", "TakeoverPolicy", "plan_takeover"]
-
 END_TRANSACTIONS = "end-transactions"
 """The request argument that allows killing connections that block the switch."""
 ACCEPT_LOSS = "accept-loss"

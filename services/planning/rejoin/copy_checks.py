@@ -9,18 +9,6 @@ from pathlib import PurePosixPath
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 
-__all__ = [
-    "SHOW_TABLES_GRANT",
-    "Catalog",
-    "clone_problems",
-    "emptied_tables",
-    "empty_donor_problems",
-    "incomplete_donor_problems",
-    "local_tables",
-    "physical_copy_problems",
-    "uncloned_tables",
-]
-
 SHOW_TABLES_GRANT = "GRANT SHOW VIEW ON *.*"
 """The weakest privilege that makes all tables visible in information_schema. It gives no access to rows."""
 _MIN_PACKET_BYTES = 2 * 2**20

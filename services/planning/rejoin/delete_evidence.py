@@ -27,23 +27,6 @@ from services.planning.semi_sync.commit_holders import (
     with_latest_departures,
 )
 
-__all__ = [
-    "gtids_reused_since_failover",
-    "gtids_reused_since_restore",
-    "has_restarted_since",
-    "identity_of",
-    "manual_changes",
-    "may_have_lost_relay_log",
-    "operator_pauses",
-    "shares_origin",
-    "special_replica_reasons",
-    "state_at_failover",
-    "was_undone",
-    "why_commits_not_blocked",
-    "with_recorded_identity",
-    "with_reused_gtids",
-]
-
 _RESTART_SECONDS = 30
 _JUST_STARTED_SECONDS = 2
 """Too short for a DBA to have disabled semi-sync on a replica after it acknowledged a commit."""

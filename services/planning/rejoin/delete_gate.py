@@ -14,19 +14,6 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import name_list, pluralize
 from services.model.transactions import TransactionSet
 
-__all__ = [
-    "MAX_WAITING_GROUPS",
-    "Condition",
-    "DeleteDecision",
-    "DeleteFacts",
-    "Identity",
-    "Promotion",
-    "Writes",
-    "approval",
-    "delete_gate",
-    "why_not_repeat",
-]
-
 _TOLERANCE_SECONDS = 1.0
 """The tolerance for comparing times, because binary logs and the store record whole seconds."""
 MAX_WAITING_GROUPS = 3

@@ -13,8 +13,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import Flag, auto
 
-__all__ = ["Expression", "session_dependency"]
-
 
 @dataclass(frozen=True, slots=True)
 class Expression:

@@ -7,8 +7,6 @@ from collections.abc import Sequence
 from services.model.abilities import Feature
 from services.model.instance import Instance
 
-__all__ = ["INSTALL_CLONE", "missing_on_servers", "unlogged_sql"]
-
 INSTALL_CLONE = "INSTALL PLUGIN clone SONAME 'mysql_clone.so'"
 
 

@@ -50,17 +50,6 @@ from services.planning.step_options import (
     Threads,
 )
 
-__all__ = [
-    "ACCEPTS_LOSS",
-    "REBUILD",
-    "RebuildRequest",
-    "is_master_again",
-    "plan_rebuild",
-    "rejoin_with_own_channel",
-    "restart_alternative",
-    "steps_after_copy",
-]
-
 REBUILD = "rebuild"
 ACCEPTS_LOSS = "accept-loss"
 """The argument of a rebuild request, and of CHECK_REBUILD, that accepts an incomplete copy."""

@@ -14,8 +14,6 @@ from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RefetchOptions
 
-__all__ = ["needs_refetch", "plan_refetch"]
-
 
 def needs_refetch(replica: Instance, master: Instance) -> bool:
     """Return whether a replica in the master's tree has to fetch its relay log again."""

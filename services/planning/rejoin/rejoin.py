@@ -43,19 +43,6 @@ from services.planning.step_options import (
     Threads,
 )
 
-__all__ = [
-    "REJOIN",
-    "RejoinRules",
-    "UnknownAccountError",
-    "attach_steps",
-    "extra_transactions",
-    "has_leftover_channel",
-    "plan_rejoin",
-    "plan_replica_rejoin",
-    "stranded_replicas",
-    "without_relay_log",
-]
-
 REJOIN = "rejoin"
 
 

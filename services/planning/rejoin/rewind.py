@@ -29,8 +29,6 @@ from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import ReadOnlyOptions, RewindOptions
 
-__all__ = ["REWIND", "REWINDING", "plan_rewind", "polled_obstacles", "why_crash_unsafe"]
-
 REWIND = "rewind"
 REWINDING = (StepKind.UNDO_TRANSACTIONS, StepKind.VERIFY_UNDO, StepKind.RESET_POSITION)
 """The steps during which the server's data does not match its GTIDs."""

@@ -13,21 +13,6 @@ from services.model.row_changes import Image, TableName, Transaction
 from services.model.transactions import TransactionSet
 from services.planning.rejoin.rewind_tables import ForeignKey, Table, change_problems, predict_table_problems
 
-__all__ = [
-    "INNODB_BINLOG",
-    "MAX_BYTES",
-    "MAX_ROWS",
-    "ServerFacts",
-    "describe_changes",
-    "gtid_problems",
-    "lasting_obstacles",
-    "ordered_gtids",
-    "refused_changes",
-    "unsafe_settings",
-    "why_not_undoable",
-    "why_undo_differs",
-]
-
 MAX_ROWS, MAX_BYTES = 10_000, 64 * 2**20
 _REQUIRED = {
     "sync_binlog": ("1",),

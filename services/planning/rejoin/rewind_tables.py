@@ -10,8 +10,6 @@ from services.model.plurals import name_list, pluralize
 from services.model.row_changes import Image, RowChange, TableName
 from services.planning.rejoin.expressions import Expression, session_dependency
 
-__all__ = ["ForeignKey", "Table", "change_problems", "predict_table_problems"]
-
 _SYSTEM_SCHEMAS = frozenset({"mysql", "sys", "performance_schema", "information_schema"})
 _PLAIN_NAME = re.compile(r"[A-Za-z0-9_]+")
 """MySQL 5.7 and MariaDB encode any other character in their list of foreign keys."""

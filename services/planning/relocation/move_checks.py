@@ -27,8 +27,6 @@ from services.planning.compatibility import (
 from services.planning.fitness import is_offline
 from services.planning.step_kinds import StepKind
 
-__all__ = ["MoveRefusedError", "Servers", "check_co_master"]
-
 
 class MoveRefusedError(Exception):
     """Raised when a move is not allowed. The message gives the reason."""

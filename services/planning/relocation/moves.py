@@ -17,8 +17,6 @@ from services.planning.relocation.regrouping import most_advanced_replica
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import MoveOptions, Threads
 
-__all__ = ["MOVES", "MoveRequest", "plan_move", "single_move"]
-
 _MAX_PARALLEL = 16
 """The maximum number of replicas that are moved in parallel."""
 

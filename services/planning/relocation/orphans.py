@@ -27,14 +27,6 @@ from services.planning.relocation.regrouping import most_advanced_replica
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import RepointOptions
 
-__all__ = [
-    "NO_ROUNDS",
-    "EarlierRounds",
-    "plan_for_co_master",
-    "plan_for_group_member",
-    "plan_for_intermediate",
-]
-
 _PREFERRED_RULES = frozenset({"must", "prefer"})
 
 

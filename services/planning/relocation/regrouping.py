@@ -11,8 +11,6 @@ from services.planning.eligibility import PromotionPolicy
 from services.planning.ranking import rank
 from services.planning.relocation.move_checks import MoveRefusedError
 
-__all__ = ["most_advanced_replica"]
-
 
 def most_advanced_replica(
     source: Instance, replicas: Sequence[Instance], ignores: Callable[[InstanceKey], bool]

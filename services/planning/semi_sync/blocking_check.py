@@ -17,8 +17,6 @@ from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
 from services.planning.step_options import SemiSyncOptions
 
-__all__ = ["Shortage", "first_shortage", "is_acknowledging", "shortages_after"]
-
 _REPOINTING = MOVING | FOLLOWING | {StepKind.REPOINT, StepKind.REATTACH}
 _DISCONNECTING = frozenset(
     {

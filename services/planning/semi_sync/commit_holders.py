@@ -26,20 +26,6 @@ from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.frozen_cluster import FrozenCluster, acknowledges
 
-__all__ = [
-    "Clients",
-    "absent_but_connected_replicas",
-    "after_master_poll",
-    "after_master_timeout",
-    "after_promotion",
-    "after_replica_poll",
-    "clients_of",
-    "has_reached_position",
-    "may_be_out_of_order",
-    "with_latest_departures",
-    "without_stored_bounds",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class Clients:

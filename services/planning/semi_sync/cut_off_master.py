@@ -16,14 +16,6 @@ from services.planning.plan import Step
 from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
 
-__all__ = [
-    "count_possible_acknowledgers",
-    "is_cut_off",
-    "pending_releases",
-    "with_pending_release",
-    "without_needless_releases",
-]
-
 _WITNESS_SECONDS = 7
 """This long after ``UnresponsiveMasterSeconds``, the witnesses of a dead master no longer look connected."""
 _STALLED_AFTER_SECONDS = 5

@@ -18,8 +18,6 @@ from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import BlockedOptions
 
-__all__ = ["awaits_suspension", "must_prepare_stop", "steps_before_stop", "suspension_steps"]
-
 
 def awaits_suspension(
     server: Instance, master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy

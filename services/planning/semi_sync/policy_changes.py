@@ -58,8 +58,6 @@ from services.planning.step_kinds import StepKind
 from services.planning.step_options import AwaitOptions, BlockedOptions, ReadOnlyOptions
 from services.planning.writable_steps import writable_step
 
-__all__ = ["due_plans"]
-
 _RELEASE_AFTER_SECONDS = 5
 """A release reconnects a MariaDB replica, which would only prolong a brief network fault."""
 

@@ -33,8 +33,6 @@ from services.planning.semi_sync.replica_selection import (
     with_wait_count,
 )
 
-__all__ = ["Situation", "has_other_writer", "is_up", "with_replicas"]
-
 
 def is_up(master: Instance) -> bool:
     return master.is_last_check_valid or master.may_be_waiting_for_ack

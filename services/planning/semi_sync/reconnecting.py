@@ -15,8 +15,6 @@ from services.planning.plan import Plan, Step, StepList
 from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
 
-__all__ = ["RETRY_SECONDS", "awaits_reconnect", "reconnect_before_repair", "reconnect_step"]
-
 RETRY_SECONDS = 60
 
 

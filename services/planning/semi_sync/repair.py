@@ -21,8 +21,6 @@ from services.planning.relocation.orphans import NO_ROUNDS, EarlierRounds
 from services.planning.semi_sync.replica_selection import sort_by_preference
 from services.planning.step_kinds import StepKind
 
-__all__ = ["plan_semi_sync"]
-
 
 def plan_semi_sync(
     master: InstanceKey, servers: Servers, before: EarlierRounds = NO_ROUNDS, *, exact: bool

@@ -15,15 +15,6 @@ from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import DurabilityOptions
 
-__all__ = [
-    "configured_wait_count",
-    "eligible_semi_sync_replicas",
-    "lossless_semi_sync",
-    "record_durability_step",
-    "sort_by_preference",
-    "with_wait_count",
-]
-
 _STEP_DESCRIPTIONS = {
     Protection.UNRECORDED: "remove its durability record",
     Protection.PENDING: "record the semi-sync replicas: {replicas}",

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from enum import Enum
 
-__all__ = ["Transition"]
-
 
 class Transition(str, Enum):
     """The values are operation names in the audit log."""

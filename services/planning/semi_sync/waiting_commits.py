@@ -26,16 +26,6 @@ from services.planning.semi_sync.policy_situation import has_other_writer
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import BlockedOptions
 
-__all__ = [
-    "RECONNECT_REPLICAS",
-    "due_reconnects",
-    "is_reachable_while_waiting",
-    "limit_restorations",
-    "may_block_hosts",
-    "reconnect_steps",
-    "replicas_to_reconnect",
-]
-
 RECONNECT_REPLICAS = "reconnect-replicas"
 _RETURNED_SECONDS = 120.0
 """A host cache is cleared only this soon after a hang, so that ``max_connect_errors`` keeps working."""

@@ -14,8 +14,6 @@ from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_se
 from services.model.versions import Version
 from services.planning.setup.model import ServerSetup, SetupGoal
 
-__all__ = ["BootRisk", "boot_notes", "boot_risks", "due_restart", "truncates_by_semi_sync"]
-
 _TRUNCATES_SINCE = (10, 6, 2)
 _FIXED_IN = ((10, 6, 19), (10, 11, 9), (11, 1, 6), (11, 2, 5), (11, 4, 3), (11, 5, 2))
 """The first release of each MariaDB series with the fix for MDEV-33465. Later series all have it."""

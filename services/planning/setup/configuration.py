@@ -19,17 +19,6 @@ from services.planning.credentials import (
 from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, ServerSetup, SetupGoal, SetupStep
 
-__all__ = [
-    "REBUILD_SCRIPT",
-    "can_acknowledge",
-    "configuration_steps",
-    "credentials_steps",
-    "has_no_spare",
-    "keys_of",
-    "missing_keys",
-    "rebuild_script_steps",
-]
-
 REBUILD_SCRIPT = "/usr/local/bin/mariadb-rebuild"
 _RELOAD = "and reload a running node"
 

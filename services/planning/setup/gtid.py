@@ -11,8 +11,6 @@ from services.planning.compatibility import uses_gtid
 from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 
-__all__ = ["gtid_steps"]
-
 _MODES = ("OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON")
 
 

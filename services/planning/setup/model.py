@@ -12,8 +12,6 @@ from services.model.memory_tables import MemoryTables
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 from services.model.versions import Version
 
-__all__ = ["Action", "Need", "ServerSetup", "SetupGoal", "SetupStep", "merge_steps"]
-
 _GTID_VARIABLES = ("gtid_mode", "enforce_gtid_consistency")
 """A server that restarted with their old values, before its option file had changed, could not replicate."""
 _RESET = "remove persisted values, which override the option file"

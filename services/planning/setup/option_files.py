@@ -6,8 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from services.planning.setup.model import Action, ServerSetup, SetupStep
 
-__all__ = ["option_text", "option_values", "parse_options", "place_of"]
-
 _NAME = "zz-orchestray.cnf"
 _DEFAULTS = {"init_rpl_role": "MASTER"}
 

@@ -30,8 +30,6 @@ from services.planning.setup.gtid import gtid_steps
 from services.planning.setup.model import Action, Need, ServerSetup, SetupGoal, SetupStep, merge_steps
 from services.planning.setup.precautions import precaution_steps
 
-__all__ = ["grant_steps", "plan_setup", "why_no_plan", "why_policy_would_block"]
-
 
 def grant_steps(master: Instance, servers: Sequence[ServerSetup]) -> list[SetupStep]:
     grants = tuple(dict.fromkeys(grant for server in servers for grant in server.grants))

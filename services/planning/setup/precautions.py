@@ -10,8 +10,6 @@ from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 
-__all__ = ["precaution_notes", "precaution_steps"]
-
 _CONNECT_ERRORS = 1_000_000
 _SHORT_SECONDS = 5
 _DAY_SECONDS = 86_400

@@ -10,14 +10,6 @@ from services.model.versions import Version
 from services.planning.setup import costs
 from services.planning.setup.model import ServerSetup, SetupStep
 
-__all__ = [
-    "CHECK_USER",
-    "LoginRules",
-    "check_account_steps",
-    "create_check_user",
-    "uses_sha2_check",
-]
-
 CHECK_USER = "haproxy"
 
 

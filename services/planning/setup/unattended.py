@@ -9,8 +9,6 @@ from dataclasses import replace
 from services.model.keys import InstanceKey
 from services.planning.setup.model import Action, Need, SetupStep
 
-__all__ = ["count_runnable", "is_change", "reversals", "split_by_server", "steps_at_stop"]
-
 _STOP = re.compile(r"STOP (REPLICA|SLAVE)( IO_THREAD)?")
 _UNLOCK, _LOCK = "SET GLOBAL super_read_only = OFF", "SET GLOBAL super_read_only = ON"
 

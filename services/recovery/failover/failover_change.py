@@ -40,8 +40,6 @@ from services.recovery.start_queue import Urgency, failover_urgency
 from services.registrations.own_downtimes import register_downtimes
 from services.store.exposures import add_exposure
 
-__all__ = ["Failover", "FailoverContext", "resume_failover"]
-
 
 @dataclass(frozen=True, slots=True)
 class FailoverContext:

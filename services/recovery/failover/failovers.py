@@ -19,8 +19,6 @@ from services.recovery.failover.failover_change import Failover, FailoverContext
 from services.recovery.recovery_change import RecoveryRequest
 from services.recovery.resumption import Resumption
 
-__all__ = ["Failovers"]
-
 _ATTEMPTS = 3
 
 

@@ -12,8 +12,6 @@ from services.planning.step_options import ExternalOptions
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
 
-__all__ = ["with_inherited_channels"]
-
 _ROUNDING_SECONDS = 1
 _DETACHING = frozenset({"promote-standby", "reset-replica"})
 

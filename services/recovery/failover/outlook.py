@@ -37,16 +37,6 @@ from services.recovery.exclusions import exclusions
 from services.recovery.failover.shared_hosts import servers_on_host, without_node
 from services.recovery.preconditions import RECOVERED_CODES
 
-__all__ = [
-    "Effect",
-    "FailurePrediction",
-    "Obstacle",
-    "Outlook",
-    "RecoveryBlockers",
-    "build_outlook",
-    "simulate_master_failure",
-]
-
 
 class Effect(str, Enum):
     PREVENTS = "prevents"

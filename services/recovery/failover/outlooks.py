@@ -16,8 +16,6 @@ from services.model.topology.tree import Cluster, Topology
 from services.planning.failover.poll_moments import are_in_step
 from services.recovery.failover.outlook import FailurePrediction, simulate_master_failure
 
-__all__ = ["MANY_SERVERS", "OutlookCache"]
-
 _MAX_AGE_SECONDS = 30.0
 """The maximum age of a cached outlook when only positions have changed, as they do with every poll."""
 _YIELD_SECONDS = 0.005

@@ -21,8 +21,6 @@ from services.model.request_errors import NodeError
 from services.recovery.preconditions import Preconditions
 from services.recovery.recovery_change import RecoveryContext
 
-__all__ = ["view_after_hooks"]
-
 _READ_SECONDS = 5.0
 _PAUSE_SECONDS = 0.2
 

@@ -26,8 +26,6 @@ from services.mysql.watching.standby import StandbyConnections
 from services.policies.polling import login
 from services.policies.recovery import timing
 
-__all__ = ["PreparedSessions"]
-
 _EXPIRY_SECONDS = 2.0
 
 

@@ -9,8 +9,6 @@ from services.model.instance import Instance
 from services.model.plurals import name_list
 from services.planning.failover.survival import OutagePrediction, Outcome
 
-__all__ = ["SEPARATE_HOST", "servers_on_host", "without_node"]
-
 SEPARATE_HOST = "run the node on a host of its own, or run three raft nodes"
 
 

@@ -9,8 +9,6 @@ from services.config import Settings
 from services.model.advice import Command, Prose
 from services.planning.failover.loss import estimate_loss
 
-__all__ = ["why_not_replace"]
-
 _KEY = "ReplaceLivingMasterAfterSeconds"
 
 

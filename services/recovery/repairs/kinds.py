@@ -24,8 +24,6 @@ from services.planning.relocation.orphans import (
 from services.planning.semi_sync.repair import plan_semi_sync
 from services.policies.operations import operation_policy
 
-__all__ = ["REPAIRS", "REPAIR_TYPES", "Repair", "plan_repair", "replaces_master"]
-
 Planner = Callable[[InstanceKey, Servers, EarlierRounds], Plan]
 
 

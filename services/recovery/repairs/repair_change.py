@@ -31,15 +31,6 @@ from services.recovery.start_queue import Urgency
 from services.registrations.own_downtimes import begin_downtime
 from services.store.errors import StoreError
 
-__all__ = [
-    "MASTER_FIRST",
-    "RepairChange",
-    "describe_lost_replicas",
-    "master_has_failed",
-    "resume_repair",
-    "run_rounds",
-]
-
 MASTER_FIRST = NoRecoveryReason("master", "the cluster's master must be recovered first", is_news=False)
 _ROUNDS_MAX = 20
 

@@ -28,8 +28,6 @@ from services.recovery.repairs.repair_change import (
     master_has_failed,
 )
 
-__all__ = ["Repairs"]
-
 _NO_ID = NoRecoveryReason("identity", "the cluster has no id yet", is_news=False)
 _PRIORITIES_SECONDS = 2.0
 _PRIORITIES = NoRecoveryReason(

@@ -38,8 +38,6 @@ from services.recovery.silent_master.own_view import (
     parse_member_view,
 )
 
-__all__ = ["AskMembers", "Disputed", "FailureQuorum"]
-
 _ASK_SECONDS = 0.5  # total, excluding the allowance for round trips
 _ASK_ROUND_TRIPS = round_trips.LOGIN + 2
 _ASK_SECONDS_MAX = _ASK_SECONDS + _ASK_ROUND_TRIPS * round_trips.SECONDS_MAX

@@ -20,8 +20,6 @@ from services.mysql.connection import Connection, Login
 from services.mysql.errors import ConnectError
 from services.mysql.protocol.last_addresses import LastAddress, last_address, remember_address
 
-__all__ = ["REPLICAS_MAX", "check_master", "encode_quorum_query", "handle_quorum_query", "parse_member_view"]
-
 REPLICAS_MAX = 5
 _CONNECT_SECONDS = 0.3
 _ERROR_CHARACTERS = 120

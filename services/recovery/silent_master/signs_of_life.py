@@ -13,8 +13,6 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.mysql.polling.channels_from_rows import default_channel
 
-__all__ = ["TrafficMonitor", "is_responding"]
-
 _TIMEOUT_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
 

@@ -38,8 +38,6 @@ from services.recovery.silent_master.signs_of_life import TrafficMonitor, is_res
 from services.store.errors import StoreError
 from services.store.store import Store
 
-__all__ = ["SilenceContext", "SilenceObserver", "SilentMasterWatch"]
-
 _TICK_SECONDS = 0.05
 _READ_SECONDS = 0.15
 _CONNECT_EVERY_SECONDS = 0.1

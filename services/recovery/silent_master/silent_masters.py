@@ -16,8 +16,6 @@ from services.model.keys import InstanceKey
 from services.mysql.protocol.last_addresses import remember_server
 from services.recovery.silent_master.silence import SilenceContext, SilentMasterWatch
 
-__all__ = ["SilentMasters"]
-
 _WAS_ALIVE = NoRecoveryReason(
     "silent", "it was reachable a moment ago, so its replicas will test it again first", is_news=False
 )

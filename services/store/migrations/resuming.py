@@ -13,8 +13,6 @@ from sqlalchemy.exc import DBAPIError
 
 from services.store.mysql_errors import DONE_ALREADY, error_number
 
-__all__ = ["ResumingImpl"]
-
 
 class ResumingImpl(MySQLImpl):
     __dialect__ = "mysql"  # replaces Alembic's own class for this dialect

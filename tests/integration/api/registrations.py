@@ -16,8 +16,6 @@ from tests.support.nodes.live_routes import get, get_bare, get_details, key, run
 from tests.support.nodes.node import Node, WatchedCluster, keys_of
 from tests.support.waiting import wait_until
 
-__all__ = ["check_all_registrations", "check_registrations_reach_all_nodes"]
-
 _SHOWN_SECONDS = 10
 _EXPIRED_SECONDS = 20
 

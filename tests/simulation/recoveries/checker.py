@@ -9,8 +9,6 @@ from services.model.keys import NO_KEY, InstanceKey
 from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.recoveries.servers import Server, Servers
 
-__all__ = ["Checker"]
-
 _RECHECK_SECONDS = 1.1
 """The time from the last recheck of the old master, which may time out, until the new one is writable."""
 _STALE_SECONDS = 4.5

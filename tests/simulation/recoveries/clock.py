@@ -7,8 +7,6 @@ import selectors
 from collections.abc import Coroutine
 from typing import Any
 
-__all__ = ["START_TIME", "VirtualLoop", "run"]
-
 START_TIME = 1000.0
 """The clock does not start at 0, because that means "never" in a server's timestamps."""
 

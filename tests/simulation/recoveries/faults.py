@@ -9,8 +9,6 @@ from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.node import SimulatedNode
 from tests.simulation.recoveries.servers import NODE, Server, Servers
 
-__all__ = ["Faults"]
-
 
 class Faults:
     def __init__(

@@ -7,8 +7,6 @@ from functools import cache
 from services.model.gtid_text import parse_gtids
 from services.model.transactions import TransactionSet
 
-__all__ = ["Gtids", "uuid_of"]
-
 
 def uuid_of(server_id: int) -> str:
     return f"{server_id:08x}-0000-0000-0000-000000000000"

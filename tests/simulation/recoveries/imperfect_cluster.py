@@ -12,8 +12,6 @@ from tests.simulation.recoveries.world import TICK_SECONDS, RecoverySimulation
 from tests.trials import scenario as scenarios
 from tests.trials.scenario import ABSENT, MASTER, Change, Condition, Event, Scenario
 
-__all__ = ["ImperfectCluster"]
-
 _ABSENT_SECONDS = 5.0
 _DEFAULT_TIMEOUT_MS = 10_000
 

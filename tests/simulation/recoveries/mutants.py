@@ -20,8 +20,6 @@ from services.planning.step_kinds import StepKind
 from services.recovery import preconditions
 from tests.simulation.checker import BrokenPromiseError
 
-__all__ = ["MUTANTS", "first_to_catch", "mutant"]
-
 _Patch = tuple[Any, str, Any]
 
 

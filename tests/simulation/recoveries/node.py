@@ -49,8 +49,6 @@ from tests.simulation.recoveries.steps import Steps
 from tests.support.changes.fakes import MemoryCluster
 from tests.support.findings import advice_of
 
-__all__ = ["Journal", "LeaderLease", "SimulatedNode"]
-
 _DEFAULTS = Settings(
     RecoverMasterClusterFilters=("*",),
     RecoverIntermediateMasterClusterFilters=("*",),

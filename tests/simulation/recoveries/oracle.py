@@ -6,8 +6,6 @@ from tests.simulation.recoveries.imperfect_cluster import ImperfectCluster
 from tests.simulation.recoveries.servers import Server
 from tests.trials.scenario import DEATHS, MASTER, NOT_APPLYING, RESTARTS, Condition, Fault
 
-__all__ = ["MASTER_FAILS", "why_refusal_is_allowed"]
-
 MASTER_FAILS = DEATHS | RESTARTS | {Fault.ISOLATED_WITH_VICTIM}
 
 

@@ -11,8 +11,6 @@ from services.model.reported_replica import ReportedReplica
 from tests.simulation.recoveries.gtids import uuid_of
 from tests.simulation.recoveries.servers import Server, Servers, lossless
 
-__all__ = ["facts", "template"]
-
 _CANNOT_CONNECT = 2003
 _PURGED = 1236
 _DUPLICATE_KEY = 1062

@@ -9,8 +9,6 @@ from tests.simulation.recoveries.faults import Faults
 from tests.simulation.recoveries.servers import Server, lossless
 from tests.simulation.recoveries.world import TICK_SECONDS, RecoverySimulation
 
-__all__ = ["RandomFaultRun", "run_random_faults"]
-
 _FAULT_SECONDS = 10.0
 _HEALED_SECONDS = 5.0
 _LEADER_DIES = 0.06

@@ -14,8 +14,6 @@ from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.plan import SemiSync
 from tests.simulation.recoveries.gtids import Gtids
 
-__all__ = ["NODE", "Server", "Servers", "lossless"]
-
 NODE = "orchestray"
 """The name of the active node in ``Servers.cut``."""
 _NOTICED_SECONDS = 3.0

@@ -22,8 +22,6 @@ from tests.simulation.recoveries import polls
 from tests.simulation.recoveries.checker import Checker
 from tests.simulation.recoveries.servers import Server, Servers, lossless
 
-__all__ = ["Steps"]
-
 _CONNECT_TIMEOUT_SECONDS = 1.0
 _RECHECK_TIMEOUT_SECONDS = 0.5
 _PROGRESS_SECONDS = 4.0

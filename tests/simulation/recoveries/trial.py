@@ -23,8 +23,6 @@ from tests.simulation.recoveries.servers import Server
 from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.trials.scenario import MASTER, NODE, RESTARTS, Condition, Fault, scenario_of
 
-__all__ = ["Trial", "trial"]
-
 _STALL_SECONDS = 2.0
 _LAG_SECONDS = 2.0
 _NOTICED_SECONDS = 5.0  # for replicas to notice any failure, and for the node to poll them

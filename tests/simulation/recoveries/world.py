@@ -16,8 +16,6 @@ from tests.simulation.recoveries.node import SimulatedNode
 from tests.simulation.recoveries.servers import Server, Servers
 from tests.simulation.recoveries.steps import Steps
 
-__all__ = ["TICK_SECONDS", "RecoverySimulation"]
-
 TICK_SECONDS = 0.25
 _CLIENTS = 3
 

@@ -32,8 +32,6 @@ from tests.simulation.walks.copies import Copies
 from tests.simulation.walks.sessions import Session
 from tests.simulation.walks.steps import WalkSteps
 
-__all__ = ["Clock", "simulated_io"]
-
 _EPOCH = 1_795_000_000
 _MOMENT = 1e-6
 

@@ -20,8 +20,6 @@ from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.node import WalkNode
 from tests.simulation.walks.site import Host, Site
 
-__all__ = ["Commands"]
-
 _COMMAND = re.compile(r"(?<!if it is retired, run )`orchestray -c ([^`]+)`")  # no walk retires a server
 _CHOOSE_A_MASTER = {"set-writeable", "force-master-failover", "force-master-takeover", "recover"}
 _NOT_RUN = {

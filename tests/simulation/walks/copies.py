@@ -25,8 +25,6 @@ from tests.simulation.walks.site import Host
 from tests.simulation.walks.steps import WalkSteps
 from tests.simulation.walks.store import open_store
 
-__all__ = ["Copies"]
-
 _COPY_SECONDS = 2.5
 _BLOCKED_SECONDS = 20.0
 _MYISAM = "app.myisam"

@@ -11,8 +11,6 @@ from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.judge import Judge
 from tests.simulation.walks.site import Host, Site
 
-__all__ = ["Dba", "GivenUpError", "require", "within"]
-
 _SHORTEST_RUN_SECONDS = 2.1
 """No server restarts faster. Start times are whole seconds, and two readings can differ by one."""
 _PATIENCE_SECONDS = 3.0

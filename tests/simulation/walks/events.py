@@ -24,8 +24,6 @@ from tests.trials.walks.procedures import PROMOTE
 from tests.trials.walks.rules import NOTICE_SECONDS
 from tests.trials.walks.walk import Kind, Step, is_applicable
 
-__all__ = ["Events"]
-
 _STALL_SECONDS = 2
 _FAILOVER_SECONDS = 8
 _SOUND_SECONDS = 7

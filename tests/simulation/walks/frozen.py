@@ -18,8 +18,6 @@ from pathlib import Path
 from tests.trials.walks import notation
 from tests.trials.walks.walk import Walk
 
-__all__ = ["FrozenWalk", "find_frozen", "format_frozen", "parse_frozen", "read_frozen"]
-
 _FOLDER = Path(__file__).with_name("frozen_walks")
 _REPAIRS, _CANNOT_SAVE, _IN_A_GROUP = "RecoverNonWriteableMaster", "cannot save", "in a group"
 

@@ -11,8 +11,6 @@ from tests.trials.walks.generator import walk_of
 from tests.trials.walks.tiers import PROMISED_TIERS
 from tests.trials.walks.walk import Kind, Walk
 
-__all__ = ["draw_walk"]
-
 _KINDS_IN_A_GROUP = {Kind.FAULT, Kind.POWER_LOSS, Kind.NODE_DOWN, Kind.ROLLING_RESTART, Kind.REPLICAS_LOST}
 
 

@@ -16,8 +16,6 @@ from tests.simulation.walks.site import Host, Site
 from tests.trials.scenario import MASTER
 from tests.trials.walks.rules import NOTICE_SECONDS
 
-__all__ = ["Judge"]
-
 _GATE_SECONDS = 1.0
 """The longest time from the delete gate to the deletion."""
 

@@ -29,8 +29,6 @@ from services.store.store import Store
 from tests.simulation.recoveries import polls
 from tests.simulation.walks.site import Host, Site
 
-__all__ = ["Monitor"]
-
 _POLL_SECONDS = 0.02
 
 

@@ -30,8 +30,6 @@ from tests.simulation.walks.site import Site
 from tests.simulation.walks.store import open_store
 from tests.support.changes.coordinators import build_coordinator
 
-__all__ = ["WalkNode"]
-
 T = TypeVar("T")
 
 _POLL_SECONDS = 1.0

@@ -12,8 +12,6 @@ from tests.simulation.walks.site import Host
 from tests.simulation.walks.world import WalkEnvironment
 from tests.trials.walks.procedures import NOTHING_IN_COMMON, PROMOTE, RESTORE, SPLIT, ManualAction, lines_of
 
-__all__ = ["run_procedure"]
-
 _REBUILD_SECONDS = 60
 _TYPING_SECONDS = 0.3
 

@@ -15,8 +15,6 @@ from tests.trials.scenario import Fault, Replica, Scenario
 from tests.trials.walks.tiers import tier_of_event, with_manual_changes_isolated
 from tests.trials.walks.walk import ON_ONE_SERVER, VARIANTS, Kind, Pace, Step, Walk
 
-__all__ = ["MAX_STEPS", "PARTS"]
-
 MAX_STEPS = 60
 """No first event of `_interruptions` makes the leader run this many steps."""
 _ORDER = ("a", "b", "m")

@@ -12,8 +12,6 @@ from tests.simulation.recoveries import polls
 from tests.simulation.walks.site import CLIENTS, Host
 from tests.simulation.walks.steps import WalkSteps
 
-__all__ = ["Session"]
-
 _MAX_CONNECTIONS = 151
 Rows = list[dict[str, Any]]
 

@@ -19,8 +19,6 @@ from tests.simulation.recoveries.servers import Server, Servers, lossless
 from tests.trials.scenario import MASTER
 from tests.trials.walks.walk import Walk
 
-__all__ = ["CLIENTS", "Host", "Site", "Written"]
-
 CLIENTS = 3
 _DATA = (
     "number", "uuid", "logged", "executed", "retrieved", "applied", "purged", "gaps", "unlogged", "source",

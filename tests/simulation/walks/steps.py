@@ -21,8 +21,6 @@ from tests.simulation.recoveries.steps import Steps
 from tests.simulation.recoveries.world import TICK_SECONDS
 from tests.simulation.walks.site import Host, Site
 
-__all__ = ["WalkSteps"]
-
 _CATCH_UP_SECONDS = 1.0
 
 

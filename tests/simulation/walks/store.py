@@ -19,8 +19,6 @@ from services.store.errors import StoreUnavailableError
 from services.store.migrate import prepare
 from services.store.store import Store
 
-__all__ = ["empty_store", "open_store"]
-
 T = TypeVar("T")
 
 _WRITE_SECONDS = 0.002

@@ -22,8 +22,6 @@ from tests.trials.walks.rules import NOTICE_SECONDS, STEADY_SECONDS
 from tests.trials.walks.tiers import is_isolated
 from tests.trials.walks.walk import Pace, Step
 
-__all__ = ["SimulatedWalk", "play", "walk"]
-
 _HEAL_SECONDS = 5  # between events
 _COPY_BEGINS_SECONDS = 4
 _PATIENCE_SECONDS = 7  # before each command: the node may heal the cluster by itself

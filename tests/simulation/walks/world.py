@@ -21,8 +21,6 @@ from tests.simulation.walks.site import CLIENTS, Host, Site
 from tests.simulation.walks.steps import WalkSteps
 from tests.simulation.walks.store import empty_store
 
-__all__ = ["WalkEnvironment"]
-
 _WRITE_CHANCE = 0.03
 """The probability of a write for each writable server and tick. A client also writes around each event."""
 

@@ -19,8 +19,6 @@ from tests.support.folders import short_directory
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until
 
-__all__ = ["LIBFAKETIME", "SIZE", "SynchronousCluster"]
-
 SIZE = 3
 JOIN_SECONDS = 60
 _CLOCK_FILE = "clock"

@@ -15,8 +15,6 @@ from tests.election.seat_process import Act, read_acts
 from tests.support.backends.stores import encode_backend
 from tests.support.waiting import MARGIN, wait_until
 
-__all__ = ["ElectionProcesses"]
-
 ROOT = Path(__file__).parents[3]
 PATIENCE = 30.0
 

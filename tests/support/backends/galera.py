@@ -16,8 +16,6 @@ from tests.support.backends.clusters import JOIN_SECONDS, LIBFAKETIME, SIZE, Syn
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until
 
-__all__ = ["PROVIDER", "Galera"]
-
 PROVIDER = Path("/usr/lib/galera/libgalera_smm.so")
 RECOVER_SECONDS = 60
 _HERE = Path(__file__).parent

@@ -15,8 +15,6 @@ from tests.support.backends.clusters import JOIN_SECONDS, SIZE, SynchronousClust
 from tests.support.mysql.servers import StandaloneServer
 from tests.support.waiting import wait_until
 
-__all__ = ["GroupReplication"]
-
 _READ_ONLY = "SELECT 1 FROM DUAL WHERE @@super_read_only"
 _MEMBERS = "performance_schema.replication_group_members"
 _OPTIONS: dict[str, str | None] = {

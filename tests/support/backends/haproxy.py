@@ -17,8 +17,6 @@ from services.store.backend import MySQLBackend
 from tests.support.backends.clusters import SynchronousCluster
 from tests.support.waiting import wait_until
 
-__all__ = ["CONFIGURATION", "HAProxy", "why_no_haproxy"]
-
 CONFIGURATION = Path(__file__).parents[3] / "deploy" / "haproxy"
 _CLIENT = cache_directory() / "mysql"
 _SYSTEM = "/usr/sbin:/usr/local/sbin"

@@ -19,17 +19,6 @@ from tests.support.nodes.node import START_SECONDS, Node
 from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.waiting import wait_until
 
-__all__ = [
-    "SHARED",
-    "SharedStore",
-    "kill_leader",
-    "mysql_settings",
-    "nodes_on",
-    "running_shared_store",
-    "settings_of",
-    "wait_for_leader",
-]
-
 PATIENCE_SECONDS = 90
 _CHECK_SECONDS = 0.02
 

@@ -9,8 +9,6 @@ from services.store.schema import METADATA
 from tests.support.mysql.servers import Stage, StandaloneServer
 from tests.support.waiting import wait_until
 
-__all__ = ["OPTIONS", "WITH_PAIR", "Pair"]
-
 WITH_PAIR = "ORCHESTRAY_TEST_WITH_PAIR"
 """If this variable is set, ``statement_server`` is the first of a pair, which is compared after each test."""
 

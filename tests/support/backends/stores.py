@@ -17,18 +17,6 @@ from services.store.schema import METADATA
 from tests.support.backends.ndb_rules import under_ndb_rules
 from tests.support.mysql.servers import StandaloneServer
 
-__all__ = [
-    "FLAVOURS",
-    "SERVERS",
-    "SLOW_TEST_FLAVOURS",
-    "WITH_NDB_RULES",
-    "backend_for",
-    "backend_on",
-    "decode_backend",
-    "empty_backend",
-    "encode_backend",
-]
-
 FLAVOURS = ("sqlite", "mysql", "mariadb")
 WITH_NDB_RULES = (
     "sqlite",

@@ -18,15 +18,6 @@ from tests.support.backends.group_replication import GroupReplication
 from tests.support.backends.haproxy import HAProxy, why_no_haproxy
 from tests.support.waiting import wait_until
 
-__all__ = [
-    "SETUPS",
-    "SynchronousSetup",
-    "running_setup",
-    "running_setup_or_skip",
-    "skip_or_fail",
-    "why_no_setup",
-]
-
 PROXY_SECONDS = 30
 SETUPS = {
     "galera-multi-writer": ("galera", False),

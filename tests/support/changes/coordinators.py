@@ -15,8 +15,6 @@ from services.recovery.coordinator import Coordinator, Observer
 from services.store.store import Store
 from tests.support.changes.fakes import FakeLease
 
-__all__ = ["RecordingObserver", "build_coordinator", "running_coordinator"]
-
 
 class RecordingObserver:
     """An observer that records the coordinator's messages and poll requests, and contacts no server."""

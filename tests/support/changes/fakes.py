@@ -7,8 +7,6 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.planning.step_kinds import StepKind
 
-__all__ = ["FakeLease", "MemoryCluster", "MemoryJournal"]
-
 
 @dataclass
 class MemoryCluster:

@@ -20,8 +20,6 @@ from services.sandbox.server import MySQLServer
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.nodes.live_node import LiveNode, live_node
 
-__all__ = ["OperationRunner", "operation_runner", "run_operation"]
-
 
 async def run_operation(
     harness: RecoveryHarness, name: str, server: MySQLServer, argument: str = ""

@@ -37,8 +37,6 @@ from tests.support.mysql.server_state import (
 )
 from tests.support.waiting import MARGIN, wait_until
 
-__all__ = ["RecoveryHarness", "login_of"]
-
 # A healthy server must not count as silent because other tests keep the machine busy.
 TIMING = Timing(no_progress=1.0, reconnect=2.0, statement=3.0)
 """Recoveries give up on a stalled applier after 1 s, so that no test waits for the default of 10 s."""

@@ -11,8 +11,6 @@ from services.sandbox.server import MySQLServer
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.waiting import wait_until
 
-__all__ = ["await_received", "is_mariadb", "restart_master_during_recovery"]
-
 
 def is_mariadb(harness: RecoveryHarness) -> bool:
     return harness.master.flavour.name == "mariadb"

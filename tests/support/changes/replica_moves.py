@@ -37,8 +37,6 @@ from tests.support.folders import server_directory
 from tests.support.mysql.reusable_topology import in_parallel
 from tests.support.waiting import wait_until
 
-__all__ = ["NAMES", "Moves", "running_topology", "without_gtid"]
-
 _WITHOUT_GTID = {
     "mysql": replace(
         MYSQL,

@@ -16,8 +16,6 @@ from services.planning.plan import Plan
 from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness
 
-__all__ = ["resume", "take_over"]
-
 
 async def take_over(
     harness: RecoveryHarness,

@@ -10,8 +10,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-__all__ = ["busy_core", "busy_machine"]
-
 
 @contextmanager
 def busy_machine(per_core: int = 2) -> Iterator[None]:

@@ -13,8 +13,6 @@ from cryptography.x509.oid import NameOID
 
 from services.leadership.raft.config import TlsFiles
 
-__all__ = ["Authority"]
-
 
 class Authority:
     """A certificate authority, whose own certificate is in ``file``."""

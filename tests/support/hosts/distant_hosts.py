@@ -17,8 +17,6 @@ from contextlib import ExitStack, contextmanager
 from tests.support.hosts.namespaces import Namespace, switched_namespaces
 from tests.support.waiting import MARGIN
 
-__all__ = ["distant_namespaces"]
-
 _TUNSETIFF = 0x400454CA
 _IP_PACKETS_ONLY = 0x1001  # IFF_TUN | IFF_NO_PI
 

@@ -22,8 +22,6 @@ from services.sandbox.processes import spawn
 from tests.support.hosts.namespaces import Namespace
 from tests.support.waiting import MARGIN
 
-__all__ = ["engine", "import_mysql_image"]
-
 _TOOLS = ("sh", "cat")
 _START_SECONDS = 40.0
 

@@ -6,8 +6,6 @@ import socket
 
 import pytest
 
-__all__ = ["needs_ipv6"]
-
 
 def _has_ipv6() -> bool:
     try:

@@ -21,17 +21,6 @@ from pathlib import Path
 
 from tests.support.waiting import MARGIN
 
-__all__ = [
-    "Namespace",
-    "cut",
-    "namespace_pair",
-    "reconnect",
-    "remove_namespaces_of_killed_runs",
-    "set_connected",
-    "switched_namespaces",
-    "why_no_namespaces",
-]
-
 _CLONE_NEWNET = 0x40000000
 _COMMAND_SECONDS = 10
 _NETWORK = "10.213.77"  # inside the namespaces only, so it cannot conflict with other networks

@@ -9,8 +9,6 @@ from pathlib import Path
 from services.model.keys import InstanceKey
 from tests.support.mysql.faulty_ports import Proxy
 
-__all__ = ["Partition"]
-
 
 class Partition(Proxy):
     """A proxy in which ``links[pid]`` is a separate `Proxy` that controls the connections of that process."""

@@ -8,8 +8,6 @@ from typing import Any, TypeVar
 
 from tests.support.waiting import IS_TIMED, wait_until
 
-__all__ = ["Promise", "check_speed"]
-
 T = TypeVar("T")
 _MARGIN = 8
 

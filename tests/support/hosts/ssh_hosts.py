@@ -18,8 +18,6 @@ from pathlib import Path
 from services.sandbox.processes import spawn
 from tests.support.waiting import MARGIN, wait_until
 
-__all__ = ["HOME", "Launcher", "SshHost", "host", "make_key", "ssh_launcher", "why_no_ssh_hosts"]
-
 _TOOLS = ("sshd", "ssh", "ssh-keygen", "rsync", "unshare")
 _START_SECONDS = 10
 _RAY_STATE = Path("/tmp/ray")

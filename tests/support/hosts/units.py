@@ -21,8 +21,6 @@ from services.sandbox.processes import Process, spawn
 from tests.support.nodes.node import ProcessTracker
 from tests.support.waiting import wait_until
 
-__all__ = ["UNITS", "SupervisedUnit", "Unit", "environment_of"]
-
 UNITS = Path(__file__).parents[3] / "deploy" / "systemd"
 _COMMAND_SECONDS = 240
 

@@ -10,8 +10,6 @@ from contextlib import suppress
 from services.host.ports import free_port
 from services.model.keys import InstanceKey
 
-__all__ = ["Blackhole", "Hung", "closed_port", "fill_backlog"]
-
 _LOOPBACK = "127.0.0.1"
 _FILLER_COUNT = 4
 

@@ -8,8 +8,6 @@ import pytest
 
 from services.sandbox.binaries import Mysqld
 
-__all__ = ["client_programs"]
-
 
 def client_programs(server: Mysqld, folder: Path) -> dict[str, str]:
     """Return the variables ``MYSQL`` and ``MYSQLBINLOG`` for ``deploy/hooks``, or skip the test."""

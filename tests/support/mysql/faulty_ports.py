@@ -9,8 +9,6 @@ from contextlib import asynccontextmanager
 
 from services.model.keys import InstanceKey
 
-__all__ = ["Proxy", "bad_server"]
-
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 

@@ -17,8 +17,6 @@ from tests.support.folders import short_directory
 from tests.support.mysql.servers import connect
 from tests.support.waiting import MARGIN
 
-__all__ = ["Writers", "small_disk", "why_no_disk"]
-
 _MEBIBYTES = 3
 _COMMAND_SECONDS = 10
 

@@ -8,8 +8,6 @@ from dataclasses import dataclass
 
 from services.sandbox.server import MySQLServer
 
-__all__ = ["LoggedStatement", "general_log", "start_general_log"]
-
 
 @dataclass(frozen=True, slots=True)
 class LoggedStatement:

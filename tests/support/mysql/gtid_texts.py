@@ -9,8 +9,6 @@ from hypothesis import strategies as st
 
 from services.model.gtid import MAX_GNO
 
-__all__ = ["UUIDS", "Sample", "samples"]
-
 # Few servers, tags and numbers, so that two samples often overlap. The UUIDs do not sort by their last
 # digits. The tags are prefixes of each other, and differ in characters that sort around the letters.
 UUIDS = (

@@ -15,8 +15,6 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
 from tests.support.hosts.namespaces import Namespace
 
-__all__ = ["HostedTopology"]
-
 
 @dataclass(frozen=True, slots=True)
 class _HostedMysqld(Mysqld):

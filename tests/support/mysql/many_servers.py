@@ -23,8 +23,6 @@ from services.monitoring.poll_changes import Changes
 from services.monitoring.transport.report_exchange import ReportSender, decode_reports, encode_reports
 from services.policies.polling import inventory_policy
 
-__all__ = ["PER_CLUSTER", "POLL_SECONDS", "ManyServers", "cluster_keys"]
-
 PER_CLUSTER = 10
 POLL_SECONDS = 5.0
 _DEAD = 7, 8

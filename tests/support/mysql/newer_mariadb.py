@@ -16,8 +16,6 @@ from services.mysql import dialect
 from services.mysql.session import FencedSession
 from services.sandbox.server import MySQLServer
 
-__all__ = ["bind_account", "imitate_mariadb_12", "read_only_level", "set_highest_level"]
-
 _MARK = "slave_transaction_retry_interval"
 _IS_HIGHEST = f"@@global.read_only AND @@global.{_MARK} = 1"
 _LEVELS = {

@@ -14,9 +14,6 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import server_directory
 
-__all__ = ["ReusableTopology", "in_parallel"]
-
-
 _CLEAN = (
     "SET SESSION sql_log_bin = 0",
     "SET GLOBAL super_read_only = 0",

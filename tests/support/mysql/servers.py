@@ -21,8 +21,6 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import remove_folders_of_killed_runs, server_directory
 from tests.support.waiting import wait_until
 
-__all__ = ["Stage", "StandaloneServer", "connect", "mariadb_or_skip"]
-
 
 class Stage:
     """Starts the servers of a test, stops them afterwards, and provides their error logs for a failure."""

@@ -16,8 +16,6 @@ from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.servers import connect
 from tests.support.waiting import wait_until
 
-__all__ = ["SMALL_POOL", "add_admin_port", "admin_port_options", "pile_up"]
-
 SMALL_POOL = {"thread-handling": "pool-of-threads", "thread-pool-size": "1", "thread-pool-max-threads": "10"}
 _CLIENTS = 20
 

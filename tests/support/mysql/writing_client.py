@@ -17,8 +17,6 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
 from tests.support.mysql.servers import connect
 
-__all__ = ["TABLE", "MasterWriter", "WritingClient", "writing"]
-
 TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
 _REPLY_SECONDS = 20.0
 _PAUSE_SECONDS = 0.005

@@ -13,8 +13,6 @@ from typing import Any
 
 from tests.support.waiting import MARGIN, wait_until
 
-__all__ = ["EventStream"]
-
 
 class EventStream:
     """Reads events until either side closes. ``events`` lists the kind, data and arrival time of each."""

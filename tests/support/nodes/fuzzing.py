@@ -20,7 +20,6 @@ with warnings.catch_warnings():
         status_code_conformance,
     )
 
-__all__ = ["fuzz"]
 
 _CHECKS = [status_code_conformance, content_type_conformance, response_schema_conformance]
 """`not_a_server_error` is left out, because every error in orchestrator's API has status 500. A crash is

@@ -10,14 +10,6 @@ from services.sandbox.server import MySQLServer
 from tests.support.nodes.live_routes import run_client_in_process, sorted_keys
 from tests.support.nodes.node import WatchedCluster
 
-__all__ = [
-    "CHANGING_COMMANDS",
-    "REFUSED_COMMANDS",
-    "expected_read_outputs",
-    "read_command_mismatches",
-    "refusal_mismatches",
-]
-
 Printed = tuple[tuple[str, ...], list[str]]
 
 CHANGING_COMMANDS = {

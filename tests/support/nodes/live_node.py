@@ -35,8 +35,6 @@ from tests.support.changes.coordinators import build_coordinator
 from tests.support.changes.fakes import FakeLease
 from tests.support.waiting import wait_until_async
 
-__all__ = ["CLUSTER", "LiveNode", "live_node"]
-
 CLUSTER = "cluster-of-the-test"
 
 

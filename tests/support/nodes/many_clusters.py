@@ -19,8 +19,6 @@ from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
 from tests.support.nodes.node import Node, settings_of
 
-__all__ = ["ManyClusters", "many_clusters"]
-
 _STARTED_AT_ONCE = 4
 _MIB_PER_SERVER = 100
 

@@ -35,19 +35,6 @@ from tests.support.folders import short_directory
 from tests.support.mysql.servers import Stage
 from tests.support.waiting import MARGIN, wait_until
 
-__all__ = [
-    "ORCHESTRAY",
-    "Node",
-    "ProcessTracker",
-    "WatchedCluster",
-    "http_get",
-    "key_of",
-    "keys_of",
-    "orchestray",
-    "run_watched_cluster",
-    "settings_of",
-]
-
 ORCHESTRAY = str(Path(sys.executable).with_name("orchestray"))
 START_SECONDS = 90
 STOP_SECONDS = 10

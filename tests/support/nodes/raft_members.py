@@ -19,8 +19,6 @@ from typing import Any
 from services.host.ports import free_port
 from tests.support.waiting import MARGIN
 
-__all__ = ["SECRET", "Member", "RaftMembers", "running_members"]
-
 SECRET = "a secret of the test, long enough"
 
 

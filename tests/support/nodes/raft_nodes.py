@@ -20,8 +20,6 @@ from tests.support.nodes.node import REPLY_SECONDS, Node, settings_of
 from tests.support.nodes.routine import Routine, empty_disk, member_of
 from tests.support.waiting import wait_until
 
-__all__ = ["SECRET", "HostNode", "RaftNodes", "raft_settings"]
-
 SECRET = "the secret of raft in a test"
 
 

@@ -18,8 +18,6 @@ from tests.support.folders import short_directory
 from tests.support.hosts.units import UNITS, SupervisedUnit, Unit, environment_of
 from tests.support.nodes.node import Node
 
-__all__ = ["HEAD", "RayCluster", "ray_cluster"]
-
 HEAD = "127.0.0.11"
 _BIN = str(Path(sys.executable).parent)
 _START_SECONDS = 120

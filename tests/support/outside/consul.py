@@ -10,8 +10,6 @@ from typing import Any
 
 from aiohttp import web
 
-__all__ = ["FakeConsul"]
-
 
 class FakeConsul:
     """A fake Consul server for ``async with``. ``data`` holds the keys and values of each data center."""

@@ -15,8 +15,6 @@ from services.host.ports import free_port, is_free
 from services.sandbox.processes import spawn
 from tests.support.waiting import wait_until
 
-__all__ = ["HAProxy", "HAProxyProcess"]
-
 _DOCUMENTATION = Path(__file__).parents[3] / "docs"
 _START_SECONDS = 10
 

@@ -20,8 +20,6 @@ from services.sandbox.processes import spawn
 from tests.support.nodes.node import http_get
 from tests.support.waiting import wait_until
 
-__all__ = ["consul", "etcd", "running_server", "zookeeper"]
-
 
 @contextmanager
 def running_server(folder: Path, port: int, command: list[str]) -> Iterator[None]:

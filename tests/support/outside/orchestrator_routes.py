@@ -14,8 +14,6 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-__all__ = ["ANSWERED", "CHANGES", "REFUSED", "ROUTES", "Route", "counts"]
-
 ANSWERED = "answered"
 CHANGES = "changes"
 """A supported route that changes servers. Tests give it a separate topology, or request a dry run."""

@@ -10,8 +10,6 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-__all__ = ["ADDED_FIELDS", "SHAPES", "field_names", "shape_mismatches"]
-
 ADDED_FIELDS = {
     "Instance": "LastCheckPartialSuccess:bool BinlogCoordinatesStaleSeconds:number LastCheckOutcome:str "
     "LastCheckError:str ReplicationChannels:[ReplicationChannel]",

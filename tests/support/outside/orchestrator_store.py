@@ -9,8 +9,6 @@ from datetime import datetime, timedelta, timezone
 
 from sqlalchemy import Connection, inspect, text
 
-__all__ = ["MASTER", "REPLICA", "content", "make_tables"]
-
 MASTER, REPLICA = ("db1.example", 3306), ("db2.example", 3307)
 
 _TABLES = (

@@ -26,8 +26,6 @@ from services.model.keys import InstanceKey
 from services.sandbox.accounts import Account
 from tests.support.waiting import wait_until
 
-__all__ = ["ADMIN", "READERS", "STICKY", "WRITERS", "Clients", "ProxySQLStandIn", "writing_through"]
-
 ADMIN = Account("radmin", "the-password-of-the-proxy")
 WRITERS, READERS = 10, 20
 _WAIT_SECONDS = 10  # mysql-connect_timeout_server_max

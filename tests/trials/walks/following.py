@@ -8,8 +8,6 @@ from tests.trials.walks.procedures import NOTHING_IN_COMMON, PROMOTE, RESTORE, S
 from tests.trials.walks.replication import most_advanced, run_sql
 from tests.trials.walks.site import Site
 
-__all__ = ["run_procedure"]
-
 _REBUILD_SECONDS = 90
 
 

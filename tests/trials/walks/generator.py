@@ -11,8 +11,6 @@ from tests.trials.scenario import MASTER, Fault, Replica, Scenario, weighted
 from tests.trials.walks.tiers import PROMISED_TIERS, tier_of, tier_of_event, with_manual_changes_isolated
 from tests.trials.walks.walk import ON_ONE_SERVER, VARIANTS, Kind, Pace, Step, Walk
 
-__all__ = ["walk_of"]
-
 _WEIGHTS = dict.fromkeys(Kind, 3) | {
     Kind.FAULT: 9,
     Kind.SETTING: 5,

@@ -27,17 +27,6 @@ from pydantic import TypeAdapter
 from tests.trials.scenario import Fault, Replica
 from tests.trials.walks.walk import VARIANTS, Kind, Pace, Step, Walk
 
-__all__ = [
-    "format_section",
-    "join_phrases",
-    "parse_options",
-    "parse_sections",
-    "parse_walk",
-    "read_walks",
-    "split_phrases",
-    "walk_fields",
-]
-
 _LINE_WIDTH = 130
 _KINDS = {kind: kind.name.lower().replace("_", " ") for kind in Kind}
 _STEP = re.compile(r"(?P<kind>[^:]+): (?P<variant>.+) \((?P<details>.*)\)")

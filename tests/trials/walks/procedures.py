@@ -9,8 +9,6 @@ from functools import cache
 from itertools import groupby
 from pathlib import Path
 
-__all__ = ["NOTHING_IN_COMMON", "PROCEDURES", "ManualAction", "lines_of"]
-
 _PAGE = Path(__file__).parents[3] / "docs/operate/procedures.md"
 PROCEDURES = RESTORE, PROMOTE, RESEED, SPLIT = (
     "restore a cluster",

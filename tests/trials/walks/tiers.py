@@ -7,8 +7,6 @@ from dataclasses import replace
 
 from tests.trials.walks.walk import Kind, Pace, Step, Walk
 
-__all__ = ["PROMISED_TIERS", "is_isolated", "tier_of", "tier_of_event", "with_manual_changes_isolated"]
-
 PROMISED_TIERS = (1, 2)
 """The tiers that allow no violation. Violations in tier 3 are only counted."""
 

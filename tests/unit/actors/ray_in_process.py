@@ -12,8 +12,6 @@ import ray
 
 from actors.packed import Packed
 
-__all__ = ["RayInProcess"]
-
 
 def _unpacked(value: Any) -> Any:
     return value.value if isinstance(value, Packed) else value

@@ -15,8 +15,6 @@ from api.app import create_app
 from services.store.store import Store
 from tests.unit.api.memory_node import MemoryNode, fleet, settings
 
-__all__ = ["client_of", "error_of", "get_json", "memory_node"]
-
 _EMPTY_STORE: list[bytes] = []
 """Caches the bytes of an empty store, because opening a copy is ten times faster than creating one."""
 

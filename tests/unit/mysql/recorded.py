@@ -12,8 +12,6 @@ from typing import Any
 from services.mysql.dialect import dialect_for
 from services.mysql.polling.poll_queries import Topic, poll_queries
 
-__all__ = ["ORIGINS", "RDS_REPLICA_STATUS", "REAL", "SERVERS", "recorded_results"]
-
 SERVERS = {
     "MySQL 5.7": ("5.7.44-log", "MySQL Community Server (GPL)"),
     "MySQL 8.0.11": ("8.0.11", "MySQL Community Server - GPL"),

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-__all__ = ["Table", "error_reply", "reply"]
-
 Table = tuple[Sequence[str], Sequence[Sequence[str | None]]]
 """Column names and rows."""
 

@@ -12,8 +12,6 @@ from api.cli.client import printers
 from api.cli.client.command import HINT, Get, composed
 from api.cli.client.options import ClientError, Options
 
-__all__ = ["COMPOSED"]
-
 _DOMAIN_TAG = "heuristic-domain"
 
 

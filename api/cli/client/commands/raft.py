@@ -5,8 +5,6 @@ from __future__ import annotations
 from api.cli.client import printers
 from api.cli.client.command import change, query
 
-__all__ = ["RAFT"]
-
 RAFT = (
     query("raft-leader", "raft-leader", printers.text, "Get identity of raft leader", needs_leader=True),
     query("raft-health", "raft-health", printers.text, "Check if this node is part of a raft quorum"),

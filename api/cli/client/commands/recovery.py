@@ -5,8 +5,6 @@ from __future__ import annotations
 from api.cli.client import outlook_printers, printers
 from api.cli.client.command import HINT, change, query
 
-__all__ = ["RECOVERY"]
-
 RECOVERY = (
     query(
         "replication-analysis",

@@ -5,8 +5,6 @@ from __future__ import annotations
 from api.cli.client import printers
 from api.cli.client.command import HINT, change, query
 
-__all__ = ["REGISTRATIONS"]
-
 REGISTRATIONS = (
     query("tags", "tags/{instance}", printers.texts, "List tags for a given instance"),
     query(

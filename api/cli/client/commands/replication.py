@@ -9,8 +9,6 @@ from api.cli.client import printers
 from api.cli.client.command import Command, query
 from api.cli.client.command import change as any_change
 
-__all__ = ["REPLICATION"]
-
 change = partial(any_change, plans=True)
 
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from api.cli.client import printers
 from api.cli.client.command import change, query
 
-__all__ = ["TOPOLOGY"]
-
 TOPOLOGY = (
     change(
         "discover", "discover/{instance}", printers.details_instance, "Lookup an instance, investigate it"

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["UNSUPPORTED"]
-
 _COMMANDS_BY_REASON = {
     "Pseudo-GTID is not supported; use GTID, and relocate-replicas or regroup-replicas": (
         "match-replicas rematch regroup-replicas-pgtid"
