@@ -70,7 +70,7 @@ def successor_findings(
     replicas = [peer for peer in servers if peer.key != key]
     has_broken = not all(map(_works, replicas))
     if isinstance(decided, Refusal):
-        why = decided.reason.removeprefix("no replica may be promoted: ")
+        why = decided.cause.bans or decided.reason
         fix = "repair the other servers as their findings say" if has_broken else outage.fix
         fix = _candidate_fix(master, replicas) or fix
         reason = f"if {key} died, no replica would be promoted: {why}"

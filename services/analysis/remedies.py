@@ -11,7 +11,7 @@ from services.analysis.report import ReplicationAnalysis
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.model.advice import Command, Prose, commands_of, joined
 from services.model.durability_policy import is_excluded_from_automation
-from services.model.instance import Instance, ThreadState
+from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
 from services.model.topology.tree import Topology
@@ -138,9 +138,6 @@ def _unblocked(master: Instance, command: str) -> Instance:
     """Return the master as a rejoin or a rebuild sees it. Each first has the policy unblock its commits."""
     if not master.may_be_waiting_for_ack or is_excluded_from_automation(master):
         return master
-    # Its last poll may precede its promotion, which stopped the channel to the old master.
-    stopped = tuple(replace(channel, receiver_state=ThreadState.STOPPED) for channel in master.channels)
-    master = master if master.is_replica else replace(master, channels=stopped)
     if master.commit_wait is not None and master.commit_wait.executed:
         return replace(master, is_last_check_valid=True, gtid_binlog_state=master.commit_wait.executed)
     # Compared with the GTIDs of the last poll, a replica would seem to have extra transactions.

@@ -15,7 +15,6 @@ from services.analysis.replication_errors import (
 )
 from services.model.advice import NO_ADVICE, Advice, Command, Prose, joined
 from services.model.channel import LOGIN_ERRNOS, OFFLINE_ERRNOS, Channel, ThreadState
-from services.model.commit_wait import DISK_FULL
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.holdings import relay_log_caution
 from services.model.instance import CheckOutcome, Instance
@@ -70,7 +69,7 @@ def _disk_full_finding(server: Instance) -> Finding:
 
 
 def unreachable_finding(server: Instance) -> Finding:
-    if server.last_check_error.endswith(DISK_FULL):
+    if server.last_check_awaits_disk:
         return _disk_full_finding(server)
     label, reason, fix = failed_check(server)
     if not server.last_check_outcome.has_replied:
@@ -158,8 +157,6 @@ def _thread_finding(server: Instance, channel: Instance | Channel, topology: Top
 
 def _idle_thread_finding(server: Instance, channel: Instance | Channel) -> Finding | None:
     key, start = server.key, Command("start-replica", server.key)
-    if channel.receiver_state is ThreadState.NO_THREAD and not server.is_replica:
-        return None  # a successor keeps the error of its former channel until it has been polled
     if channel.receiver_state is not ThreadState.RUNNING and (why := receiver_error(channel)):
         return _receiver_finding(server, channel, why)
     threads = {"IO": channel.receiver_state, "SQL": channel.applier_state}

@@ -173,9 +173,7 @@ class AccountChecks:
             return False
         source = await self._env.sessions.on(model.master_key)
         hosts = [
-            str(row["Host"]).rpartition(":")[0]
-            for row in await source.read("SHOW PROCESSLIST")
-            if row["Id"] == source.thread_id or str(row["Command"]).startswith("Binlog Dump")
+            one.origin for one in await source.processes() if one.id == source.thread_id or one.is_dump_thread
         ]
         return len(hosts) > 1 and len(set(hosts)) == 1
 
@@ -255,14 +253,13 @@ class AccountChecks:
         place = model.master_key, account.user
         if place not in self._connections:
             try:
-                rows = await (await self._env.sessions.on(model.master_key)).read("SHOW PROCESSLIST")
+                processes = await (await self._env.sessions.on(model.master_key)).processes()
             except MySQLError:
-                rows = []
-            self._connections[place] = tuple(
-                str(row["Host"])
-                for row in sorted(rows, key=lambda row: -int(row["Id"]))
-                if row["User"] == account.user and str(row["Command"]).startswith("Binlog Dump")
-            )[:_MAX_REPLICA_LOGINS]
+                processes = []
+            threads = (one for one in processes if one.user == account.user and one.is_dump_thread)
+            self._connections[place] = tuple(one.host for one in sorted(threads, reverse=True))[
+                :_MAX_REPLICA_LOGINS
+            ]
         return self._connections[place]
 
     async def _read_history(self) -> LoginHistory:

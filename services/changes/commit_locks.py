@@ -19,13 +19,16 @@ import time
 from collections.abc import Collection
 from contextlib import suppress
 
-from services.changes.steps.blocked_replicas import is_applier, waiting_stops
-from services.changes.steps.client_sessions import Client, kill_sessions, list_clients
+from services.changes.steps.blocked_replicas import waiting_stops
+from services.changes.steps.client_sessions import kill_sessions, list_clients
 from services.model.gtid_text import format_gtids
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.mysql.clients.exempt_accounts import ExemptAccounts
-from services.mysql.clients.statement_kinds import READ_LOCK_STATES, changes_replication
+from services.mysql.clients.processes import (
+    Process,
+)
+from services.mysql.clients.statement_kinds import changes_replication
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
@@ -62,7 +65,7 @@ class CommitLock:
         self._attempted_at = -math.inf
         self._watching: asyncio.Task[None] | None = None
 
-    def watch(self, state: Row, killed: Collection[Client]) -> None:
+    def watch(self, state: Row, killed: Collection[Process]) -> None:
         """Start killing writers. ``state`` is the row of STATE_QUERY after the server's last commit."""
         self._at_switch, self.killed_in_switch = state, len(killed)
         self._connected |= {client.user for client in killed}
@@ -84,22 +87,23 @@ class CommitLock:
         """Kill the connections that wait for the lock, and return whether there were any."""
         clients = await list_clients(self.session)
         self._connected |= {client.user for client in clients}
-        if waiting := [client for client in clients if client.waits_for_read_lock]:
+        blocked = (client for client in clients if client.waits_for_read_lock)
+        if waiting := [client for client in blocked if not changes_replication(client.statement)]:
             self._attempted_at = time.monotonic()
             self._writers |= {client.user for client in waiting}
             await kill_sessions(self.session, waiting, step=_STEP)
         return bool(waiting)
 
     async def _let_replication_change(self) -> None:
-        rows = await self.session.read("SHOW PROCESSLIST")
-        blocked = [row for row in rows if row["State"] in READ_LOCK_STATES]
-        if waiting_stops(rows) and not self.session.several_channels:
-            for row in blocked:
+        processes = await self.session.processes()
+        blocked = [process for process in processes if process.waits_for_read_lock]
+        if waiting_stops(processes) and not self.session.several_channels:
+            for thread in blocked:
                 with suppress(StatementError):  # workers exit with their coordinator
-                    if is_applier(row, self.session):  # its transaction rolls back
-                        await self.session.act(f"KILL {int(row['Id'])}", step=_STEP)
+                    if thread.is_applier(mariadb=self.session.dialect.mariadb):  # its transaction rolls back
+                        await self.session.act(f"KILL {thread.id}", step=_STEP)
         # gtid_slave_pos is stored in a table. The moment without the lock is safe only if no writer uses it.
-        is_needed = any(changes_replication(str(row["Info"])) for row in blocked)
+        is_needed = any(changes_replication(process.statement) for process in blocked)
         if is_needed and self.is_held and not self._has_writers():
             await self.session.read_all("UNLOCK TABLES", "FLUSH TABLES WITH READ LOCK")
 

@@ -16,7 +16,10 @@ from services.config import Settings
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
-from services.mysql.connection import Connection, Row
+from services.mysql.clients.processes import (
+    Process,
+)
+from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
 from services.mysql.protocol.server_identity import resolved_name
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
@@ -57,9 +60,7 @@ class StaleDumpThreads:
                 self._handled |= {replica.key: replica.seen_at for replica in absent}
                 session = await FencedSession.open(master, login(self._settings()), lease)
                 try:
-                    threads = find_dump_threads(
-                        await session.read("SHOW PROCESSLIST"), absent, hosts, other_hosts
-                    )
+                    threads = find_dump_threads(await session.processes(), absent, hosts, other_hosts)
                     for thread in threads:
                         await session.act(f"KILL {thread}", step="absent-replica")
                 finally:
@@ -98,7 +99,10 @@ class StaleDumpThreads:
 
 
 def find_dump_threads(
-    processes: Sequence[Row], absent: Sequence[Instance], hosts: Collection[str], other_hosts: Collection[str]
+    processes: Sequence[Process],
+    absent: Sequence[Instance],
+    hosts: Collection[str],
+    other_hosts: Collection[str],
 ) -> list[int]:
     """Return the absent replicas' dump thread ids, matched by account and address, or else by elimination.
 
@@ -106,9 +110,7 @@ def find_dump_threads(
     """
     users = {replica.replication_user for replica in absent}
     origins = {
-        int(row["Id"]): str(row["Host"]).rsplit(":", 1)[0].strip("[]")
-        for row in processes
-        if str(row["Command"]).startswith("Binlog Dump") and row["User"] in users
+        one.id: one.origin.strip("[]") for one in processes if one.is_dump_thread and one.user in users
     }
     unexplained = [thread for thread, host in origins.items() if host not in other_hosts]
     by_address = [thread for thread, host in origins.items() if host in hosts]

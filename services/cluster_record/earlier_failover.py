@@ -37,11 +37,7 @@ def possible_successors(
     wanted = {origin for replica in topology.replicas_of(master) for origin in _source_origins(replica)}
     others = {key for origin in wanted for key in origins.get(origin, ())}.difference(cluster.instance_keys)
     known = (topology.instances[key] for key in sorted(others) if key in topology.instances)
-    successors = [
-        instance.key
-        for instance in known
-        if master not in {instance.master_key, *(channel.master_key for channel in instance.channels)}
-    ]
+    successors = [instance.key for instance in known if master not in instance.source_keys]
     return tuple(successors[:_MAX_LISTED])
 
 

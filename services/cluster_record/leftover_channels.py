@@ -9,16 +9,13 @@ from __future__ import annotations
 
 from services.cluster_record.lost_data import shares_history
 from services.model.advice import NO_ADVICE, Advice, Command
-from services.model.channel import Channel, ThreadState, channel_fields
+from services.model.channel import ThreadState
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
 from services.model.records.cluster_record import Role
 from services.model.server_runs import is_same_run
-
-_BLANK = Instance(key=NO_KEY)
-_NO_SOURCE = {name: getattr(_BLANK, name) for name in channel_fields(Channel()) if name != "channel_name"}
-"""The name stays, because the statements that remove the channel need it."""
+from services.model.topology.merging import without_source
 
 
 def ignore_leftover_channel(before: Instance, polled: Instance, source: Instance | None) -> Instance:
@@ -75,11 +72,6 @@ def is_still_master(master: Instance, source: Instance | None) -> bool:
     if master.read_only:  # even an empty root must stay in the tree, or it would be proposed as a master
         return not (is_root or is_writer)
     return not (is_root and is_writer and master.leftover_receiver_state is ThreadState.RUNNING)
-
-
-def without_source(master: Instance) -> Instance:
-    """Clear the fields that describe the server's source. Its channel stays listed in ``channels``."""
-    return with_fields(master, _NO_SOURCE)
 
 
 def leftover_channel_advice(master: Instance) -> Advice:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Collection
-from contextlib import suppress
 
-from services.changes.steps.client_sessions import kill_client_sessions
+from services.changes.steps.client_sessions import kill_client_sessions, kill_dump_threads
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
+from services.mysql.clients.processes import (
+    PROCESS_LIST,
+    parse_processes,
+)
 from services.mysql.connection import Connection, Login
-from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession, LeaderLease
 
 _STEP = "rewind"
@@ -28,13 +30,12 @@ async def why_sessions_remain(key: InstanceKey, login: Login, ids: Collection[in
     deadline = time.monotonic() + _EXIT_SECONDS
     async with await Connection.open(key, login, timeout=_QUERY_SECONDS) as connection:
         while True:
-            (rows,) = await connection.query("SHOW PROCESSLIST", timeout=_QUERY_SECONDS)
-            left = [row for row in rows if row["Command"] == "Killed" or int(row["Id"]) in ids]
+            (rows,) = await connection.query(PROCESS_LIST, timeout=_QUERY_SECONDS)
+            left = [one.label for one in parse_processes(rows) if one.shows_killed or one.id in ids]
             if not left:
                 return ""
             if time.monotonic() > deadline:
-                names = [f"{row['Id']} ({row['User']}@{row['Host']})" for row in left]
-                return f"it has not restarted, and these sessions have not exited yet: {name_list(names)}"
+                return f"it has not restarted, and these sessions have not exited yet: {name_list(left)}"
             await asyncio.sleep(_POLL_SECONDS)
 
 
@@ -50,10 +51,7 @@ async def drop_lingering_dump_threads(key: InstanceKey, login: Login, lease: Lea
     """
     session = await FencedSession.open(key, login, lease)
     try:
-        for row in await session.read("SHOW PROCESSLIST"):
-            if str(row["Command"]).startswith("Binlog Dump"):
-                with suppress(StatementError):  # it has just exited
-                    await session.act(f"KILL {int(row['Id'])}", step=_STEP)
+        await kill_dump_threads(session, step=_STEP)
     finally:
         await session.close()
     await asyncio.sleep(_RECONNECT_SECONDS)

@@ -11,6 +11,10 @@ from services.integrations.proxies.login_check import why_check_fails
 from services.model.advice import Advice
 from services.model.instance import Instance
 from services.model.plurals import name_list
+from services.mysql.clients.processes import (
+    PROCESS_LIST,
+    parse_processes,
+)
 from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError, StatementError
 from services.planning.setup.model import ServerSetup, SetupStep
@@ -105,16 +109,11 @@ async def _held_checks(server: Instance, credentials: Login) -> list[str]:
         async with await Connection.open(server.key, credentials, timeout=_SECONDS) as connection:
             if not _delays_failed_logins(await _read_variables(connection)):
                 return []
-            (sessions,) = await connection.query("SHOW PROCESSLIST", timeout=_SECONDS)
+            (sessions,) = await connection.query(PROCESS_LIST, timeout=_SECONDS)
     except MySQLError:
         return []  # the verdict reports a server that cannot be read
-    return [
-        str(session["Host"]).rsplit(":", 1)[0]
-        for session in sessions
-        if session["User"] in ("unauthenticated user", CHECK_USER)
-        and session["Command"] == "Connect"
-        and int(session["Time"] or 0) > 0
-    ]
+    checks = (one for one in parse_processes(sessions) if one.is_logging_in or one.user == CHECK_USER)
+    return [check.origin for check in checks if check.command == "Connect" and check.seconds > 0]
 
 
 async def _read_variables(connection: Connection) -> dict[str, str]:

@@ -8,9 +8,6 @@ from typing import NamedTuple
 
 from services.model.value import Value
 
-DISK_FULL = "it is waiting for disk space"
-"""Ends the error of a poll that hangs because a full disk blocks MariaDB's replica status."""
-
 
 class WaitCause(str, Enum):
     """The reason why a commit waits, in priority order: a wait for a semi-sync ACK blocks other sessions."""

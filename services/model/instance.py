@@ -33,7 +33,7 @@ from services.model.scheduled_event import ScheduledEvent
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 from services.model.value import Value
 
-__all__ = ["CheckOutcome", "Instance", "Observation", "ThreadState"]
+__all__ = ["CheckOutcome", "Instance", "Observation", "Predecessor", "ThreadState"]
 
 
 class CheckOutcome(str, Enum):
@@ -83,6 +83,13 @@ class CheckOutcome(str, Enum):
 _REPLIED = frozenset({CheckOutcome.OK, CheckOutcome.DENIED, CheckOutcome.REJECTED, CheckOutcome.FAILED})
 _TIMEOUTS = frozenset({CheckOutcome.SILENT, CheckOutcome.UNREACHABLE, CheckOutcome.STALLED})
 _CONNECTION_FAILURES = _TIMEOUTS | {CheckOutcome.REFUSED, CheckOutcome.LOST}
+
+
+class Predecessor(Value, frozen=True):
+    """The source that a server had until its promotion. It may have commits that no poll has shown."""
+
+    key: InstanceKey
+    server_id: int
 
 
 class Instance(Value, frozen=True, kw_only=True):
@@ -248,6 +255,7 @@ class Instance(Value, frozen=True, kw_only=True):
     last_check_errno: int = 0
     """The error number that the server returned in the last check, if any."""
     last_check_partial_success: bool = False
+    last_check_awaits_disk: bool = False  # a full disk blocks MariaDB's replica status
     checked_at: float = 0.0
     """The start of the last completed check, in seconds on the snapshot's monotonic clock; 0 means never."""
     seen_at: float = 0.0
@@ -264,6 +272,8 @@ class Instance(Value, frozen=True, kw_only=True):
     """The previous source of a server that currently has none."""
     detached_at: float = 0.0
     """The time when the server was first seen without a source, on the same clock as ``checked_at``."""
+    predecessor: Predecessor | None = None
+    """The master that this server has replaced, until a poll shows it without its channel."""
     leftover_source: InstanceKey = NO_KEY
     """The source of a master's leftover channel, which is only in ``channels`` and is otherwise ignored."""
     leftover_receiver_state: ThreadState = ThreadState.NO_THREAD
@@ -368,6 +378,11 @@ class Instance(Value, frozen=True, kw_only=True):
     def numbers_anonymous(self) -> bool:
         """Return whether the server assigns GTIDs that its source lacks, and so cannot replace the source."""
         return any(channel.numbers_anonymous for channel in self.channels)
+
+    @property
+    def source_keys(self) -> frozenset[InstanceKey]:
+        """Return the sources of all its channels, including a leftover one."""
+        return frozenset({self.master_key, *(channel.master_key for channel in self.channels)})
 
     @property
     def source_channels(self) -> tuple[Channel, ...]:
@@ -516,6 +531,7 @@ class Observation(Value, frozen=True, kw_only=True):
     """The fields that detection queries returned in this poll. The other fields keep their values."""
     silent_seconds: float | None = None
     """The time since the last sign of life, if the check failed and there was such a sign."""
+    awaits_disk: bool = False
     is_shut_down: bool = False
     """Whether the server has announced a shutdown since its last successful poll."""
     is_awaited: bool = False

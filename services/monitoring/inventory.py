@@ -12,7 +12,7 @@ from dataclasses import replace
 from services.analysis import ReplicationAnalysis
 from services.analysis.live_analysis import LiveAnalysis
 from services.cluster_record.earlier_failover import index_by_gtid_origin
-from services.cluster_record.leftover_channels import ignore_leftover_channel, is_still_master, without_source
+from services.cluster_record.leftover_channels import ignore_leftover_channel, is_still_master
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
 from services.model.keys import InstanceKey, shared_key
@@ -323,10 +323,10 @@ class Inventory(NamedInstances):
         if known is None:
             return None
         merged = merge_difference(known, report, now=now, utc=utc)
-        if merged.leftover_source.hostname:
-            merged = without_source(merged)  # a running channel reports its progress
-            if not is_still_master(merged, self._instances.get(merged.leftover_source)):
-                self._reports.forget([key])  # only a full report brings its source back
+        if merged.leftover_source.hostname and not is_still_master(
+            merged, self._instances.get(merged.leftover_source)
+        ):
+            self._reports.forget([key])  # only a full report brings its source back
         self._known.put_polled(known, merged)
         self.semi_sync.moved(merged)
         self._record_report(key, now)
@@ -490,8 +490,7 @@ class Inventory(NamedInstances):
     def _linked_servers(self, instance: Instance) -> set[InstanceKey]:
         members = (*instance.replicas, *instance.replication_group_members)
         linked = {key for key in members if not self.policy.ignores_replica(key)}
-        sources = {instance.master_key, *(channel.master_key for channel in instance.channels)}
-        return linked | {key for key in sources if not self.policy.ignores_master(key)}
+        return linked | {key for key in instance.source_keys if not self.policy.ignores_master(key)}
 
     def _neighbours(self, instance: Instance) -> set[InstanceKey]:
         """Return a server's source and replicas, except those known to be unreachable."""

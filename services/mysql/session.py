@@ -33,6 +33,12 @@ from services.model.addresses import endpoint_matches
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.semi_sync_names import NEW_NAMES
+from services.mysql.clients.processes import (
+    FULL_PROCESS_LIST,
+    PROCESS_LIST,
+    Process,
+    parse_processes,
+)
 from services.mysql.clients.statement_kinds import STATEMENT_TAG
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.dialect import Dialect
@@ -341,6 +347,9 @@ class FencedSession:
         """Run read-only statements in one round trip, and return the rows of each."""
         async with self._exclusive_use():
             return await self._connection.query("; ".join(statements), timeout=timeout)
+
+    async def processes(self, *, full: bool = False) -> list[Process]:
+        return parse_processes(await self.read(FULL_PROCESS_LIST if full else PROCESS_LIST))
 
     async def read_user_query(self, sql: str, *, timeout: float = 1.0) -> list[Row]:
         """Run a configured query under the server's default ``sql_mode``, for which it was written."""

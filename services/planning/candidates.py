@@ -105,9 +105,10 @@ def assess(
     known = executed_by(failed, like=none)
     for holdings in held.values():
         known = known | holdings.retrieved
+    source_id = failed.predecessor.server_id if failed.predecessor else failed.master_server_id
     for replica in replicas:
         # Writes of the master's co-master, or of its predecessor in a recent takeover, are not errant.
-        if replica.server_id == failed.master_server_id and not policy.is_takeover:
+        if replica.server_id == source_id and not policy.is_takeover:
             known = known | held[replica.key].executed
     servers = (failed, *replicas, *unreachable)
     uuids = [instance.server_uuid for instance in servers if instance.server_uuid]

@@ -234,6 +234,8 @@ class Cause:
     text: str
     unreachable: tuple[InstanceKey, ...] = ()
     """Replicas that may hold acknowledged writes."""
+    bans: str = ""
+    """The part of the text that says why each replica is ruled out, if that is the whole cause."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

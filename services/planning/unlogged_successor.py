@@ -25,8 +25,7 @@ def starved_replicas(successor: Instance, master: Instance, cluster: Iterable[In
     return [
         server
         for server in cluster
-        if server.key not in (successor.key, master.key)
-        and successor.key in (server.master_key, *(channel.master_key for channel in server.channels))
+        if server.key not in (successor.key, master.key) and successor.key in server.source_keys
     ]
 
 

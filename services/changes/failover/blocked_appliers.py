@@ -56,11 +56,11 @@ class BlockedAppliers:
         killed, label, holders = self._killed.setdefault(step.number, set()), str(step.number), []
         with suppress(StatementError):  # without the evidence, the refusal names the suspects
             holders = await proved_blockers(session, seconds, step=label)
-        for row in (row for row in holders if row["Id"] not in killed):
-            killed.add(row["Id"])
-            what = f"{name_holders([row])} on {step.instance}, which blocked its SQL thread"
+        for holder in (holder for holder in holders if holder.id not in killed):
+            killed.add(holder.id)
+            what = f"{name_holders([holder])} on {step.instance}, which blocked its SQL thread"
             try:
-                await session.act(f"KILL {int(row['Id'])}", step=label)
+                await session.act(f"KILL {holder.id}", step=label)
             except StatementError as error:
                 if error.errno != _NO_SUCH_THREAD:
                     await self._env.journal.note(f"could not kill {what}: {error.text}")

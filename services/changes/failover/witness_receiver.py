@@ -101,9 +101,9 @@ async def await_attempt(session: FencedSession) -> None:
 
 async def _kill_receiver(session: FencedSession) -> None:
     """Make a MariaDB IO thread begin to exit, so that the STOP interrupts its last connection attempt."""
-    threads = [row["Id"] for row in await session.read("SHOW PROCESSLIST") if row["Command"] == "Slave_IO"]
+    threads = [process.id for process in await session.processes() if process.is_mariadb_receiver]
     if len(threads) == 1:  # the process list does not name the channel
-        await session.act(f"KILL {int(threads[0])}", step="witness")
+        await session.act(f"KILL {threads[0]}", step="witness")
         await asyncio.sleep(_EXIT_SECONDS)
 
 

@@ -9,8 +9,12 @@ from __future__ import annotations
 
 import time
 
-from services.changes.steps.blocked_replicas import LOCK_WAIT, is_working
 from services.mysql.clients.open_transactions import read_open_transactions
+from services.mysql.clients.processes import (
+    PROCESS_LIST,
+    Process,
+    parse_processes,
+)
 from services.mysql.connection import Row
 from services.mysql.session import FencedSession
 
@@ -50,13 +54,13 @@ class Progress:
         if now - self._checked_at < _CHECK_INTERVAL_SECONDS:
             return False
         transactions, (threads, counters) = await read_open_transactions(
-            self._session.read_all, "SHOW PROCESSLIST", _ENGINE_WORK
+            self._session.read_all, PROCESS_LIST, _ENGINE_WORK
         )
         waiting = {transaction.session for transaction in transactions if transaction.waits_for_lock}
-        appliers = [row for row in threads if _may_apply(row)]
-        is_blocked = any(int(row["Id"]) in waiting or LOCK_WAIT.match(str(row["State"])) for row in appliers)
+        appliers = list(filter(_may_apply, parse_processes(threads)))
+        is_blocked = any(applier.id in waiting or applier.waits_for_lock for applier in appliers)
         self._blocked_at = (self._blocked_at or now) if is_blocked else None
-        if {int(row["Id"]) for row in appliers if is_working(row)} - waiting:
+        if {applier.id for applier in appliers if applier.is_applying} - waiting:
             self._busy_at = now
             if counters != self._counters and not self._session.several_sources:
                 self._certain_at = now
@@ -64,6 +68,6 @@ class Progress:
         return now - self._busy_at > self._patience or now - self._certain_at > self._patience * _GRACE_FACTOR
 
 
-def _may_apply(thread: Row) -> bool:
-    is_internal = thread["User"] == "system user" or not thread["Host"]
-    return is_internal and thread["Command"] not in ("Daemon", "Sleep", "Slave_IO")
+def _may_apply(thread: Process) -> bool:
+    is_internal = thread.is_system or not thread.host
+    return is_internal and not (thread.command == "Daemon" or thread.is_idle or thread.is_mariadb_receiver)

@@ -11,9 +11,12 @@ from services.changes.environment import Environment
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
-from services.changes.steps.blocked_replicas import LOCK_WAIT, is_applier
 from services.changes.steps.relay_logs import channel_of, relay_log_positions, start_would_discard
 from services.model.coordinates import INNODB_BINLOG_SUFFIX
+from services.mysql.clients.processes import (
+    LOCK_WAIT,
+    Process,
+)
 from services.mysql.connection import Connection, Row
 from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.mysql.session import FencedSession
@@ -79,11 +82,13 @@ async def _kill_applier(step: Step, session: FencedSession, stopping: asyncio.Ta
     second, deadline = await session.second_session(), time.monotonic() + _BUSY_SECONDS
     try:
         while not stopping.done():
-            threads = [row for row in await second.read("SHOW PROCESSLIST") if is_applier(row, session)]
+            threads = [
+                one for one in await second.processes() if one.is_applier(mariadb=session.dialect.mariadb)
+            ]
             if all(map(_is_waiting, threads)) or time.monotonic() > deadline:
-                for row in threads:
+                for thread in threads:
                     with contextlib.suppress(StatementError):  # workers exit with their coordinator
-                        await second.act(f"KILL {int(row['Id'])}", step=str(step.number))
+                        await second.act(f"KILL {thread.id}", step=str(step.number))
                 remark("its SQL thread did not stop, and was killed")
                 return
             await asyncio.wait({stopping}, timeout=_CHECK_SECONDS)
@@ -91,9 +96,9 @@ async def _kill_applier(step: Step, session: FencedSession, stopping: asyncio.Ta
         await second.close()
 
 
-def _is_waiting(row: Row) -> bool:
+def _is_waiting(thread: Process) -> bool:
     """Return whether a thread is waiting for a lock, another thread or more events, and is not committing."""
-    state = str(row["State"]).lower()
+    state = thread.state.lower()
     return "waiting" in state and "handler commit" not in state
 
 
@@ -110,10 +115,10 @@ async def check_applier_not_blocked(
     if by_semi_sync:
         fixes[_ACK_WAIT] = f"first run `orchestray -c disable-semi-sync-master -i {session.key}`"
     while fixes and not session.several_channels:
-        threads = await session.read("SHOW PROCESSLIST")
-        states = [str(row["State"]) for row in threads if is_applier(row, session)]
+        threads = await session.processes()
+        states = [thread.state for thread in threads if thread.is_applier(mariadb=session.dialect.mariadb)]
         if any("commit" in state.lower() for state in states):  # it may be queued behind a client's commit
-            states += filter(_ACK_WAIT.match, (str(row["State"]) for row in threads))
+            states += filter(_ACK_WAIT.match, (thread.state for thread in threads))
         blocked = [f"({state}): {fix}" for wait, fix in fixes.items() for state in filter(wait.match, states)]
         if not blocked:
             return

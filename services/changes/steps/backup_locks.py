@@ -8,7 +8,12 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.channel_settings import ChannelState, change_source
 from services.changes.steps.lock_proofs import IS_INSTRUMENTED
 from services.model.keys import InstanceKey
-from services.mysql.clients.lock_holders import name_sessions
+from services.mysql.clients.processes import (
+    OWN_USER,
+    PROCESS_LIST,
+    name_sessions,
+    parse_processes,
+)
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -37,12 +42,9 @@ async def check_no_backup_lock(step: Step, session: FencedSession) -> None:
 async def describe_backup_lock(session: FencedSession) -> str:
     """Say which session holds the lock. Without performance_schema, any client may be the one."""
     if not (who := await _holders(session)):
-        (own,), rows = await session.read_all(
-            "SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user", "SHOW PROCESSLIST"
-        )
-        clients = (row for row in rows if row["Command"] in ("Query", "Execute", "Sleep"))
-        suspects = [row for row in clients if row["User"] not in (own["user"], "system user")]
-        suspects.sort(key=lambda row: -int(row["Time"] or 0))
+        (own,), rows = await session.read_all(OWN_USER, PROCESS_LIST)
+        suspects = [one for one in parse_processes(rows) if one.may_hold_lock(own["user"])]
+        suspects.sort(key=lambda one: -one.seconds)
         who = f"{'one of ' if suspects[1:] else ''}{name_sessions(suspects)}" if suspects else "a session"
     return f"{who} holds LOCK INSTANCE FOR BACKUP on {session.key}"
 
@@ -52,7 +54,7 @@ async def _holders(session: FencedSession) -> str | None:
     with suppress(StatementError):
         is_instrumented, rows = await session.read_all(IS_INSTRUMENTED, _HOLDERS)
         if is_instrumented:
-            return name_sessions(rows) if rows else ""
+            return name_sessions(parse_processes(rows)) if rows else ""
     return None
 
 

@@ -9,11 +9,15 @@ from dataclasses import dataclass
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.model.backoff import Backoff
-from services.model.commit_wait import WAITING_STATES
-from services.mysql.clients.active_clients import is_idle
+from services.model.commit_wait import WaitCause
 from services.mysql.clients.open_transactions import read_open_transactions
-from services.mysql.clients.statement_kinds import READ_LOCK_STATES, is_read
-from services.mysql.connection import Row
+from services.mysql.clients.processes import (
+    OWN_USER,
+    PROCESS_LIST,
+    Process,
+    parse_processes,
+)
+from services.mysql.clients.statement_kinds import is_read
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.planning.operations.takeover import END_TRANSACTIONS
@@ -94,39 +98,31 @@ async def blocking_sessions(
     session: FencedSession, *, longer_than: int = _STATEMENT_SECONDS
 ) -> list[BlockingSession]:
     """List writes running for ``longer_than`` seconds, old write transactions, and rollbacks of either."""
-    transactions, (rows, (ours,)) = await read_open_transactions(
-        session.read_all, "SHOW PROCESSLIST", "SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user"
-    )
-    if any(row["Info"] and int(row["Time"] or 0) >= _STATEMENT_SECONDS for row in rows):
-        rows = await session.read("SHOW FULL PROCESSLIST")  # a comment may fill the first 100 characters
+    transactions, (rows, (ours,)) = await read_open_transactions(session.read_all, PROCESS_LIST, OWN_USER)
+    processes, mariadb = parse_processes(rows), session.dialect.mariadb
+    if any(one.statement and one.seconds >= _STATEMENT_SECONDS for one in processes):
+        processes = await session.processes(full=True)  # a comment may fill the first 100 characters
     open_for = {one.session: one.seconds for one in transactions if one.has_changes}
-    if session.dialect.mariadb:
-        rows = [{**row, "Command": "Sleep"} if is_idle(row) else row for row in rows]
-    clients = (row for row in rows if row["User"] not in ("system user", "event_scheduler", ours["user"]))
+    ending = {one.id for one in processes if one.shows_killed and not (mariadb and one.is_idle)}
     return [
-        BlockingSession(
-            int(row["Id"]),
-            f"{row['User']}@{row['Host']}",
-            what,
-            is_rolling_back=row["Command"] == "Killed",
-            is_committing=session.dialect.mariadb and str(row["State"]).lower() in WAITING_STATES,
-        )
-        for row in clients
-        if row["State"] not in READ_LOCK_STATES  # these are themselves blocked by the pending SET read_only
-        and (what := _blocking_activity(row, open_for.get(int(row["Id"])), longer_than))
+        BlockingSession(one.id, one.account, what, one.id in ending, mariadb and bool(one.commit_wait))
+        for one in processes
+        if one.is_client
+        and one.user != ours["user"]
+        and not one.waits_for_read_lock  # these are themselves blocked by the pending SET read_only
+        and (what := _blocking_activity(one, open_for.get(one.id), longer_than, is_ending=one.id in ending))
     ]
 
 
-def _blocking_activity(row: Row, open_seconds: int | None, longer_than: int) -> str:
+def _blocking_activity(
+    client: Process, open_seconds: int | None, longer_than: int, *, is_ending: bool
+) -> str:
     """Describe how a session blocks read_only, or return "" if it does not."""
-    seconds, statement = int(row["Time"] or 0), str(row["Info"] or "")
-    if row["Command"] == "Killed":
-        has_written = open_seconds is not None or (statement and not is_read(statement))
-        awaits_replica = "semi-sync" in str(row["State"])  # that wait outlasts the KILL
+    if is_ending:
+        has_written = open_seconds is not None or (client.statement and not is_read(client.statement))
+        awaits_replica = client.commit_wait is WaitCause.ACKNOWLEDGEMENT  # that wait outlasts the KILL
         return "is rolling back" if has_written and not awaits_replica else ""
-    # An applier with a PRIVILEGE_CHECKS_USER looks like a client in an endless query, but has no statement.
-    is_running = row["Command"] == "Execute" or (row["Command"] == "Query" and bool(statement))
-    if is_running and seconds >= longer_than and not is_read(statement):
-        return f"has been running a statement for {seconds} s"
+    if client.is_running and client.seconds >= longer_than and not is_read(client.statement):
+        return f"has been running a statement for {client.seconds} s"
     is_old = (open_seconds or 0) >= _TRANSACTION_SECONDS
     return f"has had a write transaction open for {open_seconds} s" if is_old else ""

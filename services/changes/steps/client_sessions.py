@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
 
-from services.model.commit_wait import WAITING_STATES, WaitCause
-from services.mysql.clients.active_clients import is_idle
-from services.mysql.clients.statement_kinds import (
-    READ_LOCK_STATES,
-    changes_replication,
-    is_foreign_write,
-    is_read,
+from services.model.commit_wait import WaitCause
+from services.mysql.clients.processes import (
+    OWN_USER,
+    PROCESS_LIST,
+    Process,
+    parse_processes,
 )
+from services.mysql.clients.statement_kinds import is_foreign_write, is_read
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 
@@ -22,46 +21,23 @@ _IGNORED_KILL_ERRORS = frozenset({_NO_SUCH_THREAD, KILL_DENIED, 3170, 1227})
 """KILL errors to ignore: the session is gone, or belongs to the system or a more privileged account."""
 _COMMITTING: Mapping[WaitCause | None, int] = {WaitCause.SERVER: 1, WaitCause.ACKNOWLEDGEMENT: 2}
 """The order in which MariaDB's committing sessions are killed, after all others."""
-_SESSIONS = "SHOW PROCESSLIST"
-"""Avoids information_schema.processlist, which can crash MariaDB (see services/mysql/dialect.py)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Client:
-    """A client connection."""
-
-    id: int
-    user: str
-    host: str
-    is_idle: bool
-    is_writing: bool
-    commit_wait: WaitCause | None
-    waits_for_read_lock: bool
-    """Whether a global read lock holds up its statement, unless that only configures replication."""
-
-
-async def list_clients(session: FencedSession, *, to_kill: bool = False) -> list[Client]:
+async def list_clients(session: FencedSession, *, to_kill: bool = False) -> list[Process]:
     """List the connections of other programs. One that shares our user is recognized only while it writes.
 
     ``to_kill`` adds those that MariaDB shows as killed, because after KILL QUERY they are still connected.
     """
-    (ours,), rows = await session.read_all("SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user", _SESSIONS)
+    (ours,), rows = await session.read_all(OWN_USER, PROCESS_LIST)
     return [
-        Client(
-            id=int(row["Id"]),
-            user=str(row["User"]),
-            host=str(row["Host"]),
-            is_idle=is_idle(row),
-            is_writing=bool(row["Info"]) and not is_read(str(row["Info"])),
-            commit_wait=WAITING_STATES.get(str(row["State"]).lower()),
-            waits_for_read_lock=row["State"] in READ_LOCK_STATES
-            and not changes_replication(str(row["Info"])),
+        one
+        for one in parse_processes(rows)
+        if (one.is_client or one.is_logging_in)
+        and (
+            one.user != ours["user"]
+            or is_foreign_write(one.statement, waits_for_read_lock=one.waits_for_read_lock)
         )
-        for row in rows
-        if row["User"] not in ("system user", "event_scheduler")
-        and (row["User"] != ours["user"] or is_foreign_write(str(row["Info"]), str(row["State"])))
-        and (row["Command"] != "Killed" or (to_kill and session.dialect.mariadb))
-        and not str(row["Command"]).startswith("Binlog Dump")
+        and (not one.shows_killed or (to_kill and session.dialect.mariadb))
     ]
 
 
@@ -74,12 +50,12 @@ async def kill_client_sessions(session: FencedSession, *, step: str) -> frozense
 
 async def kill_dump_threads(session: FencedSession, *, step: str) -> list[str]:
     """Disconnect the readers of the binary log, and return their accounts."""
-    rows = [row for row in await session.read(_SESSIONS) if str(row["Command"]).startswith("Binlog Dump")]
-    await kill_threads(session, (int(row["Id"]) for row in rows), step)
-    return [f"{row['User']}@{row['Host']}" for row in rows]
+    threads = [process for process in await session.processes() if process.is_dump_thread]
+    await kill_threads(session, (thread.id for thread in threads), step)
+    return [thread.account for thread in threads]
 
 
-async def kill_sessions(session: FencedSession, clients: Iterable[Client], *, step: str) -> None:
+async def kill_sessions(session: FencedSession, clients: Iterable[Process], *, step: str) -> None:
     """Kill idle connections last: their locks keep the waiting statements from committing meanwhile."""
     ordered = sorted(clients, key=lambda client: (client.is_idle, client.id))
     if not session.dialect.mariadb:
@@ -88,7 +64,7 @@ async def kill_sessions(session: FencedSession, clients: Iterable[Client], *, st
         await session.act(_kill_with_commits_last(ordered), step=step)
 
 
-def _kill_with_commits_last(clients: Sequence[Client]) -> str:
+def _kill_with_commits_last(clients: Sequence[Process]) -> str:
     """Return MariaDB's statement. Killing the session that waits for a replica confirms its whole group.
 
     It is a single statement, so that no new commit joins a group between two KILLs.
@@ -119,5 +95,9 @@ async def kill_waiting_writers(session: FencedSession, *, step: str) -> None:
     """Kill the connections that run a write while a commit waits for a semi-sync replica."""
     if any(int(row["Value"]) for row in await session.read(WAITING_COMMITS)):
         clients = await list_clients(session, to_kill=True)
-        writers = [client for client in clients if client.is_writing or client.commit_wait in _COMMITTING]
+        writers = [
+            one
+            for one in clients
+            if (one.statement and not is_read(one.statement)) or one.commit_wait in _COMMITTING
+        ]
         await kill_sessions(session, writers, step=step)

@@ -124,8 +124,7 @@ class _Unblocker:
 
 async def _is_waiting_for_lock(session: FencedSession, thread_id: int) -> bool:
     return any(
-        row["Id"] == thread_id and str(row["State"]).startswith("Waiting for ")
-        for row in await session.read("SHOW PROCESSLIST")
+        one.id == thread_id and one.state.startswith("Waiting for ") for one in await session.processes()
     )
 
 
@@ -166,7 +165,7 @@ async def _detailed_error(
 ) -> StatementError:
     """Return the error with a list of the connections that have survived a KILL."""
     survivors = (client for client in await list_clients(session) if client.id in killed)
-    left = [f"{client.id} ({client.user}@{client.host})" for client in survivors]
+    left = [client.label for client in survivors]
     if not left:
         return error
     text = f"{error.text}; connections that cannot be killed: {_abridge(left)} ({advice_for(KILL_DENIED)})"

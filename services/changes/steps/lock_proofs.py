@@ -7,9 +7,10 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-from services.mysql.clients.active_clients import is_idle
 from services.mysql.clients.open_transactions import OpenTransaction
-from services.mysql.connection import Row
+from services.mysql.clients.processes import (
+    Process,
+)
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.planning.failover.applier_locks import (
@@ -101,25 +102,25 @@ async def may_run_backup(session: FencedSession, *, step: str) -> bool:
 
 async def eliminated_holder(
     session: FencedSession,
-    applier: Row,
-    clients: Sequence[Row],
+    applier: Process,
+    clients: Sequence[Process],
     transactions: Sequence[OpenTransaction],
     waited: float,
 ) -> int | None:
     """Return the only MariaDB client that can hold the table for which ``applier`` waits, or None."""
-    counters, statement = await _counters(session), str(applier["Info"] or "")
-    tables = changed_tables(statement, str(applier["db"] or ""))
+    counters, statement = await _counters(session), applier.statement
+    tables = changed_tables(statement, applier.database)
     found = await session.read_all(*(_ENGINE.format(*table) for table in tables)) if tables else []
     has_table_locks = bool(counters["Com_ha_open"])
     if counters["Com_lock_tables"] and not has_table_locks:
         (report,) = await session.read("SHOW ENGINE INNODB STATUS")
         has_table_locks = bool(_LOCKED_TABLES.search(str(report["Status"])))
     ages = {transaction.session: transaction.seconds for transaction in transactions}
-    for row in clients:
+    for client in clients:
         # A statement that is queued behind the SQL thread holds nothing, unless its transaction does.
-        if not is_idle(row) and row["State"] != applier["State"]:
-            ages[row["Id"]] = max(ages.get(row["Id"], 0), int(row["Time"] or 0))
-    ids = [row["Id"] for row in clients] + [0] * (0 in ages)  # a prepared transaction without a connection
+        if not client.is_idle and client.state != applier.state:
+            ages[client.id] = max(ages.get(client.id, 0), client.seconds)
+    ids = [client.id for client in clients] + [0] * (0 in ages)  # a prepared transaction has no connection
     clues = LockClues(
         waited=waited,
         statement=statement,

@@ -76,9 +76,6 @@ async def _io_thread_state(session: FencedSession) -> str:
 async def _is_stopping(session: FencedSession) -> bool:
     """Return whether a STOP from any session has signalled the IO thread and is waiting for it to exit."""
     channel = session.dialect.channel
-    stopping = [
-        str(row["Info"])
-        for row in await session.read("SHOW FULL PROCESSLIST")  # without FULL, long channel names are cut off
-        if str(row["State"]).startswith("Killing ")
-    ]
+    processes = await session.processes(full=True)  # otherwise, long channel names are cut off
+    stopping = [process.statement for process in processes if process.is_stopping_replication]
     return any("SQL_THREAD" not in text and (channel is None or f"'{channel}'" in text) for text in stopping)

@@ -90,7 +90,7 @@ async def _why_leave_alone(
     first = await channel_of(replica) or {}
     if why := await _why_working(first, master, replica):
         return why
-    if any(str(row["State"]).startswith("Killing ") for row in await replica.read("SHOW PROCESSLIST")):
+    if any(process.is_stopping_replication for process in await replica.processes()):
         return "another session is stopping its replication"
     channel, executed = await channel_and_executed(replica)
     if channel is None or source_of(channel, env) != step.source or channel["Replica_IO_Running"] == "No":
@@ -128,8 +128,7 @@ async def _has_slow_login(master: FencedSession) -> bool:
     """
 
     async def logins() -> set[int]:
-        rows = await master.read("SHOW PROCESSLIST")
-        return {int(row["Id"]) for row in rows if row["User"] == "unauthenticated user"}
+        return {process.id for process in await master.processes() if process.is_logging_in}
 
     if not (pending := await logins()):
         return False
@@ -153,13 +152,10 @@ async def _kill_old_dump_threads(step: Step, env: Environment, master: FencedSes
     gone = [peer for peer in peers if peer.key == step.instance or peer.receiver_state is ThreadState.OTHER]
     others = _addresses(peer for peer in peers if peer not in gone)
     waited = source.commit_wait.seconds if source.commit_wait is not None else 0
-    rows = [
-        row
-        for row in await master.read("SHOW PROCESSLIST")
-        if int(row["Time"] or 0) > waited + OBSERVE_SECONDS  # a newer thread has connected since the fault
-    ]
+    # A newer thread has connected since the fault.
+    old = [process for process in await master.processes() if process.seconds > waited + OBSERVE_SECONDS]
     await kill_threads(
-        master, find_dump_threads(rows, gone, _addresses(gone) - others, others), str(step.number)
+        master, find_dump_threads(old, gone, _addresses(gone) - others, others), str(step.number)
     )
 
 

@@ -27,7 +27,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError, StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import blocking_sessions, format_blockers
-from services.changes.steps.client_sessions import Client, kill_sessions, list_clients
+from services.changes.steps.client_sessions import kill_sessions, list_clients
 from services.changes.steps.fencing import exempt_accounts_on
 from services.changes.steps.following import set_start_position
 from services.changes.steps.promotion_actions import apply_semi_sync_source, semi_sync_source
@@ -41,6 +41,9 @@ from services.host import round_trips
 from services.model.keys import NO_KEY
 from services.model.records.notes import Note, NoteCode
 from services.model.writer_change import WriterChange
+from services.mysql.clients.processes import (
+    Process,
+)
 from services.mysql.connection import Row
 from services.mysql.errors import LostError, MySQLError, StatementError
 from services.mysql.protocol.column_values import flag
@@ -254,7 +257,7 @@ async def _lock_out_privileged(step: Step, env: Environment, old: FencedSession,
     raise StepFailedError(step, f"accounts that bypass read_only keep writing to {step.source}")
 
 
-async def _kill_privileged(step: Step, old: FencedSession, lock: CommitLock) -> Sequence[Client]:
+async def _kill_privileged(step: Step, old: FencedSession, lock: CommitLock) -> Sequence[Process]:
     """Kill the connections of the accounts that bypass read_only, or all if any account may."""
     users, own = lock.exempt.users, lock.session.thread_id
     listed = await list_clients(old, to_kill=True)
@@ -279,14 +282,14 @@ async def _take_lock(step: Step, env: Environment, old: FencedSession, lock: Com
 
 
 async def _state_after_exit(
-    step: Step, env: Environment, old: FencedSession, clients: Sequence[Client]
+    step: Step, env: Environment, old: FencedSession, clients: Sequence[Process]
 ) -> Row:
     """Read STATE_QUERY once the killed ``clients`` have exited. Until then, they may finish a commit."""
     deadline, killed = time.monotonic() + env.timing.switch, {client.id for client in clients}
     while killed:
         if time.monotonic() > deadline:
             raise StepFailedError(step, f"killed connections to {step.source} did not exit: {sorted(killed)}")
-        killed &= {int(row["Id"]) for row in await old.read("SHOW PROCESSLIST")}
+        killed &= {process.id for process in await old.processes()}
     return (await old.read(STATE_QUERY))[0]
 
 

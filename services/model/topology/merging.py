@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from services.model.channel import Channel, channel_fields
 from services.model.classification import merge_classification
 from services.model.commit_wait import WaitCause
-from services.model.coordinates import NO_COORDINATES
-from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.instance import CheckOutcome, Instance, Observation, Predecessor, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
 from services.model.poll_reports import DeltaReport
@@ -21,12 +21,9 @@ from services.model.tags import TAG_FIELDS
 LOSSLESS_TIMEOUT_MS = 2**32 - 1
 """The semi-sync timeout in ms that counts as infinite. It is the documented maximum, about 49 days."""
 
-_NO_SOURCE_POSITIONS: dict[str, Any] = {
-    "read_coordinates": NO_COORDINATES,
-    "exec_coordinates": NO_COORDINATES,
-    "seconds_behind_master": None,
-    "replication_lag_seconds": None,
-}
+_BLANK = Instance(key=NO_KEY)
+_NO_SOURCE = {name: getattr(_BLANK, name) for name in channel_fields(Channel()) if name != "channel_name"}
+"""The name stays, because the statements that remove the channel need it."""
 _REGISTERED = (
     "also_known_as",
     "promotion_rule",
@@ -51,29 +48,34 @@ _REGISTERED = (
 )
 
 
+def without_source(master: Instance) -> Instance:
+    """Clear the fields that describe the server's source. Its channel stays listed in ``channels``."""
+    return with_fields(master, _NO_SOURCE)
+
+
 def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
     """Return the expected state of a newly promoted server that has not been polled since its promotion.
 
-    If it fails before its next poll, it must not be mistaken for a replica. It inherits the semi-sync
-    settings of the failed master (failover rule 11).
+    If it fails before its next poll, it must not be mistaken for a replica. Its channel has been stopped, and
+    may still exist. It inherits the semi-sync settings of the failed master (failover rule 11).
     """
     is_standby = failed is not None and (
         failed.cluster_record.kind is ClusterKind.STANDBY or failed.is_standby
     )
+    source, stopped = successor.master_key, ThreadState.STOPPED
     master = replace(
-        successor,
+        without_source(successor),
+        predecessor=successor.predecessor or Predecessor(source, successor.master_server_id),
+        channels=tuple(
+            replace(link, receiver_state=stopped, applier_state=stopped)
+            if link.master_key == source
+            else link
+            for link in successor.channels
+        ),
         read_only=is_standby,
         super_read_only=is_standby and successor.super_read_only,
-        master_key=NO_KEY,
-        source_host="",
         external_channels=failed.external_channels if failed is not None else (),
-        master_uuid="",
-        receiver_state=ThreadState.NO_THREAD,
-        applier_state=ThreadState.NO_THREAD,
-        using_oracle_gtid=False,
-        using_mariadb_gtid=False,
         binlog_coordinates_stale_seconds=0.0,
-        **_NO_SOURCE_POSITIONS,
     )
     if failed is not None and failed.semi_sync_master_enabled:
         master = replace(
@@ -104,6 +106,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
                 "last_check_error": seen.error,
                 "last_check_errno": seen.errno,
                 "last_check_partial_success": seen.partial_success,
+                "last_check_awaits_disk": seen.awaits_disk,
                 "commit_wait": seen.commit_wait,
                 "returned_at": returned_at,
                 "semi_sync_master_status": known.semi_sync_master_status
@@ -185,8 +188,8 @@ def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str
         changes |= {"is_refusing_connections": False, "is_unlisted_new": False}
     if progress is not None:
         changes |= progress_fields(known, progress)
-        if not known.master_key.hostname and progress.read_coordinates.log_file:  # see `as_promoted`
-            changes |= _NO_SOURCE_POSITIONS
+        if known.predecessor or known.leftover_source.hostname:  # the probe still reports that channel
+            changes |= _NO_SOURCE
         if progress.semi_sync_master_no_tx != known.semi_sync_master_no_tx:
             changes |= {"semi_sync_unbroken": False, "semi_sync_lapse_end": NO_POSITION}
     changes["received_at"] = _received_at(

@@ -5,9 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from services.model.commit_wait import WAITING_STATES, LockHolder
-from services.model.plurals import name_list
-from services.mysql.connection import Connection, Row
+from services.model.commit_wait import LockHolder
+from services.mysql.clients.processes import (
+    OWN_USER,
+    PROCESS_LIST,
+    Process,
+    name_sessions,
+    parse_processes,
+)
+from services.mysql.connection import Connection
 from services.mysql.errors import StatementError
 
 _HOLDERS = (
@@ -20,46 +26,28 @@ _LOCKING = ("FLUSH ", "BACKUP ")
 
 async def find_lock_holder(connection: Connection, *, timeout: float) -> LockHolder | None:
     """Raises MySQLError. Statements are left out of the result, because they may contain secrets."""
-    (own,), rows = await connection.query(
-        "SELECT SUBSTRING_INDEX(USER(), '@', 1) AS user; SHOW PROCESSLIST", timeout=timeout
-    )
-    clients = (row for row in rows if row["Command"] in ("Query", "Execute", "Sleep"))
-    sessions = sorted(
-        (row for row in clients if row["User"] not in (own["user"], "system user")),
-        key=_seconds,
-        reverse=True,
-    )
-    waiting = [row for row in sessions if str(row["State"]).lower() in WAITING_STATES]
+    (own,), rows = await connection.query(f"{OWN_USER}; {PROCESS_LIST}", timeout=timeout)
+    sessions = [one for one in parse_processes(rows) if one.may_hold_lock(own["user"])]
+    sessions.sort(key=lambda one: -one.seconds)
     with suppress(StatementError):
         held = {row["id"] for row in (await connection.query(_HOLDERS, timeout=timeout))[0]}
-        if holders := [row for row in sessions if row["Id"] in held and not _is_locking(row)]:
+        if holders := [one for one in sessions if one.id in held and not _is_locking(one)]:
             return _named(holders[:1])
-    others = [
-        row for row in sessions if str(row["State"]).lower() not in WAITING_STATES and not _is_locking(row)
-    ]
+    others = [one for one in sessions if not one.commit_wait and not _is_locking(one)]
     if locking := next(filter(_is_locking, sessions), None):  # it waits for a statement that began earlier
-        running = [row for row in others if row["Command"] != "Sleep" and _seconds(row) >= _seconds(locking)]
-        return _named(running or [locking])
+        return _named(
+            [one for one in others if not one.is_idle and one.seconds >= locking.seconds] or [locking]
+        )
     # The holder has been idle since just before the first write began to wait, unless it runs a backup.
-    since = _seconds(waiting[0]) if waiting else 0
-    idle = [row for row in reversed(others) if _seconds(row) >= since]
-    suspects = idle + [row for row in others if _seconds(row) < since]
+    since = next((one.seconds for one in sessions if one.commit_wait), 0)
+    idle = [one for one in reversed(others) if one.seconds >= since]
+    suspects = idle + [one for one in others if one.seconds < since]
     return _named(suspects) if suspects else None
 
 
-def _is_locking(row: Row) -> bool:
-    return str(row["Info"]).lstrip().upper().startswith(_LOCKING)
+def _is_locking(session: Process) -> bool:
+    return session.statement.lstrip().upper().startswith(_LOCKING)
 
 
-def _seconds(row: Row) -> int:
-    return int(row["Time"] or 0)
-
-
-def _named(rows: Sequence[Row]) -> LockHolder:
-    return LockHolder(0 if rows[1:] else int(rows[0]["Id"]), name_sessions(rows))
-
-
-def name_sessions(rows: Sequence[Row]) -> str:
-    """Name one or more rows of the process list."""
-    names = name_list([f"{row['Id']} ({row['User']}@{row['Host']})" for row in rows])
-    return f"the sessions {names}" if rows[1:] else f"session {names}"
+def _named(sessions: Sequence[Process]) -> LockHolder:
+    return LockHolder(0 if sessions[1:] else sessions[0].id, name_sessions(sessions))

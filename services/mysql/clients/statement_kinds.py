@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from itertools import pairwise
 
-READ_LOCK_STATES = ("Waiting for global read lock", "Waiting for commit lock", "Waiting for backup lock")
-"""The states of sessions that wait for a global read lock or a backup lock."""
 STATEMENT_TAG = "/* orchestray term="
 """How each of orchestray's changing statements begins."""
 
@@ -46,8 +44,8 @@ def is_read(statement: str) -> bool:
     )
 
 
-def is_foreign_write(statement: str, state: str) -> bool:
+def is_foreign_write(statement: str, *, waits_for_read_lock: bool) -> bool:
     """Return whether a session of orchestray's own user writes data for another program."""
     first = next((word.upper() for word in _TOKEN.findall(statement[:_MAX_CHARACTERS]) if word), "")
-    is_write = first in _WRITING or first == "COMMIT" or state in READ_LOCK_STATES
+    is_write = first in _WRITING or first == "COMMIT" or waits_for_read_lock
     return is_write and not statement.startswith(STATEMENT_TAG)

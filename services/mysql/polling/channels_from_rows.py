@@ -14,6 +14,9 @@ from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY, shared_key
 from services.model.quoted_statements import without_passwords
+from services.mysql.clients.processes import (
+    Process,
+)
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 from services.mysql.protocol.column_values import flag, strip_newlines, text
@@ -84,10 +87,9 @@ def may_hide_lock_wait(lag: object, delay: object) -> bool:
     return not int(str(delay or 0)) and int(str(lag or 0)) >= _LAG_SECONDS
 
 
-def apply_worker_states(instance: Instance, threads: Sequence[Row]) -> Instance:
+def apply_worker_states(instance: Instance, threads: Sequence[Process]) -> Instance:
     """Return the instance with a parallel worker's lock wait, which the replica status does not show."""
-    states = (row.get("State") for row in threads if row.get("User") == "system user")
-    wait = _lock_wait(states)
+    wait = _lock_wait(thread.state for thread in threads if thread.is_system)
     return with_fields(instance, {"applier_lock_wait": wait}) if wait else instance
 
 

@@ -24,6 +24,11 @@ from services.model.commit_wait import (
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.mysql.clients.lock_holders import find_lock_holder
+from services.mysql.clients.processes import (
+    PROCESS_LIST,
+    Process,
+    parse_processes,
+)
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import UNCONVERTIBLE_TEXT, MySQLError, StatementError
@@ -106,20 +111,17 @@ class CommitSampler:
     async def check_disk(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         with contextlib.suppress(MySQLError):
             (sessions,) = await _read_sessions(connection, dialect, [_DISK_FULL_STATE], timeout=timeout)
-            self.is_disk_full = any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions)
+            self.is_disk_full = any(map(_waits_for_space, parse_processes(sessions)))
 
     async def take_sample(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""
         sql = f"SELECT {dialect.executed} AS executed"
         with contextlib.suppress(MySQLError):
-            executed, sessions = await _read_sessions(
-                connection, dialect, WAITING_STATES, sql, timeout=timeout
-            )
+            executed, rows = await _read_sessions(connection, dialect, WAITING_STATES, sql, timeout=timeout)
             now = self.looked_at = time.monotonic()
+            sessions = parse_processes(rows)
             waiting = {
-                int(row["Id"]): WaitingSession(cause, int(row["Time"] or 0))
-                for row in sessions
-                if (cause := WAITING_STATES.get(str(row["State"]).lower())) is not None
+                one.id: WaitingSession(cause, one.seconds) for one in sessions if (cause := one.commit_wait)
             }
             causes = {wait.cause for wait in waiting.values()}
             self._has_queue = causes >= {WaitCause.ACKNOWLEDGEMENT, WaitCause.SERVER}
@@ -128,10 +130,14 @@ class CommitSampler:
                 return
             if dialect.mariadb:
                 self.found = replace(self.found, executed=str(executed[0]["executed"] or ""))
-            if any(str(row["State"]).lower() == _DISK_FULL_STATE for row in sessions):
+            if any(map(_waits_for_space, sessions)):
                 self.found = replace(self.found, is_disk_full=True)
             elif self.found.cause is WaitCause.READ_LOCK:
                 self.found = replace(self.found, holder=await find_lock_holder(connection, timeout=timeout))
+
+
+def _waits_for_space(session: Process) -> bool:
+    return session.state.lower() == _DISK_FULL_STATE
 
 
 async def _read_sessions(
@@ -143,7 +149,7 @@ async def _read_sessions(
     except StatementError as error:
         if error.errno != UNCONVERTIBLE_TEXT:
             raise
-        return await connection.query("; ".join((*first, "SHOW PROCESSLIST")), timeout=timeout)
+        return await connection.query("; ".join((*first, PROCESS_LIST)), timeout=timeout)
 
 
 def is_writable_master(instance: Instance) -> bool:

@@ -14,6 +14,10 @@ from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
+from services.mysql.clients.processes import (
+    Process,
+    parse_processes,
+)
 from services.mysql.connection import Row
 from services.mysql.dialect import dialect_for
 from services.mysql.polling.channels_from_rows import (
@@ -39,8 +43,6 @@ from services.mysql.privileges import account_of, is_granted, missing_feature_pr
 from services.mysql.protocol.column_values import flag, named_values, text
 
 Answers = Mapping[Topic, list[Row]]
-_DUMP = "Binlog Dump"
-_SCHEDULER = "event_scheduler"
 _NO_EVENTS = "Waiting on empty queue"
 _MAX_GUESSES = 64
 _EVENT_TOPICS = frozenset({Topic.EVENTS, Topic.GRANTS, Topic.DUMPS})
@@ -48,7 +50,7 @@ _EVENT_TOPICS = frozenset({Topic.EVENTS, Topic.GRANTS, Topic.DUMPS})
 
 def discovered_replicas(
     registered: Iterable[Row],
-    dump_threads: Sequence[Row],
+    dump_threads: Sequence[Process],
     own_port: int,
     *,
     is_listed: bool = True,
@@ -72,7 +74,7 @@ def discovered_replicas(
     ports = {row.port for row in rows if row.port and not row.hostname}
     if is_listed and not ports:
         return tuple(sorted(named))
-    hosts = [_client_host(row) for row in dump_threads if not ignores_user(str(row.get("User") or ""))]
+    hosts = [thread.origin for thread in dump_threads if not ignores_user(thread.user)]
     if ports:
         # A registration without a UUID may be that of a reader, which can name any host.
         explained = Counter(row.hostname for row in rows if row.port and row.server_uuid)
@@ -97,10 +99,6 @@ def _parse_row(row: Row) -> ReportedReplica:
         server_id=int(row.get("server_id") or 0),
         server_uuid=str(row.get("replica_uuid") or row.get("slave_uuid") or ""),
     )
-
-
-def _client_host(row: Row) -> str:
-    return str(row.get("Host") or "").rsplit(":", 1)[0]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -222,7 +220,7 @@ def _apply_channels(instance: Instance, answers: Answers, policy: DiscoveryPolic
     if not instance.is_mariadb or may_hide_lock_wait(
         instance.seconds_behind_master, instance.sql_delay_seconds
     ):
-        instance = apply_worker_states(instance, answers.get(Topic.DUMPS, []))
+        instance = apply_worker_states(instance, _processes(answers))
     return apply_gtid_assignment(
         instance, {text(row["Channel_Name"]) for row in answers.get(Topic.APPLIERS, [])}
     )
@@ -240,12 +238,16 @@ def parse_binlog_start(events: list[Row]) -> str:
     return next((text(row["Info"]).strip("[]") for row in events if row["Event_type"] == "Gtid_list"), "")
 
 
+def _processes(answers: Answers) -> list[Process]:
+    return parse_processes(answers.get(Topic.DUMPS, []))
+
+
 def _replica_fields(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:
-    dumps = [row for row in answers.get(Topic.DUMPS, []) if _is_dump_thread(row)]
+    dumps = [process for process in _processes(answers) if process.is_dump_thread]
     registered = [*answers.get(Topic.REGISTERED, []), *answers.get(Topic.REGISTERED_SINCE, [])]
     listed = registered_replicas(registered)
     # Replicas normally share an account, which change data capture tools do not use.
-    by_user = Counter(row.get("User") for row in dumps if row.get("Command") == f"{_DUMP} GTID")
+    by_user = Counter(thread.user for thread in dumps if thread.command.endswith(" GTID"))
     unlisted = max(0, max(by_user.values(), default=0) - len(listed)) if listed else 0
     return {
         "unlisted_replicas": unlisted,
@@ -257,7 +259,7 @@ def _replica_fields(key: InstanceKey, answers: Answers, policy: DiscoveryPolicy)
             ignores_user=policy.ignores_user,
         ),
         "registered_replicas": listed,
-        "dump_threads": tuple(sorted(DumpThread(_client_host(row), text(row.get("User"))) for row in dumps)),
+        "dump_threads": tuple(sorted(DumpThread(thread.origin, thread.user) for thread in dumps)),
     }
 
 
@@ -268,17 +270,12 @@ def _event_fields(instance: Instance, answers: Answers) -> dict[str, Any]:
     """
     events = (ScheduledEvent(row["db"], row["name"]) for row in answers.get(Topic.EVENTS, []))
     is_idle = not instance.is_mariadb and any(
-        row.get("User") == _SCHEDULER and row.get("State", _NO_EVENTS) == _NO_EVENTS
-        for row in answers.get(Topic.DUMPS, [])
+        one.is_scheduler and one.state == _NO_EVENTS for one in _processes(answers)
     )
     return {
         "scheduled_events": tuple(sorted(events)),
         "sees_all_events": is_idle or is_granted("EVENT", answers.get(Topic.GRANTS, [])),
     }
-
-
-def _is_dump_thread(row: Row) -> bool:
-    return str(row.get("Command", _DUMP)).startswith(_DUMP)
 
 
 def _privilege_fields(version: str, answers: Answers, policy: DiscoveryPolicy) -> dict[str, Any]:

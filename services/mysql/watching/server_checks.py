@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from services.host import round_trips
 from services.model.channel import TOO_MANY_CONNECTIONS
-from services.model.commit_wait import DISK_FULL, is_waiting_for_ack
+from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
@@ -238,10 +238,12 @@ class ServerChecks:
         if is_contested and is_waiting_for_ack(self._commits.found):
             outcome, text, errno = CheckOutcome.FAILED, _LOG_LOCKED, 0
         elapsed, is_blocked = time.monotonic() - began, outcome in (CheckOutcome.FAILED, CheckOutcome.STALLED)
+        awaits_disk = is_blocked and self._commits.is_disk_full
         return Observation(
             key=self.key,
             outcome=outcome,
-            error=f"{text}: {DISK_FULL}" if is_blocked and self._commits.is_disk_full else text,
+            error=f"{text}: it is waiting for disk space" if awaits_disk else text,
+            awaits_disk=awaits_disk,
             errno=errno,
             commit_wait=self._commits.found if outcome.has_replied else None,
             partial_success=partial,

@@ -140,10 +140,10 @@ def plan_promotion(
         way = refused_loss_advice(frozen, risk)
     else:
         risk, way = (None if policy.forced else _why_unknown(candidates), no_candidate_advice(frozen, policy))
-    reasons = "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking)
-    cause = risk or Cause(
-        RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {reasons or 'none can be reached'}"
+    bans = (
+        "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking) or "none can be reached"
     )
+    cause = risk or Cause(RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {bans}", bans=bans)
     way = with_relay_log_advice(way, candidates)
     return Refusal(cause=cause, ranking=ranking, loss=describe_known_loss(frozen.failed, candidates), way=way)
 

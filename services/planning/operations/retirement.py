@@ -67,8 +67,7 @@ def _why_needed(server: Instance, master: Instance, cluster: Sequence[Instance])
     if not master.is_last_check_valid or (master.read_only and not master.is_standby):
         state = "read-only" if master.is_last_check_valid else "unreachable"
         return f"the master {master.key} is {state}, so {key} may still be needed: restore writes first"
-    sources = {peer.key: (peer.master_key, *(link.master_key for link in peer.channels)) for peer in cluster}
-    if replicas := [str(peer) for peer, keys in sources.items() if key in keys and peer != master.key]:
+    if replicas := [str(peer.key) for peer in cluster if key in peer.source_keys and peer.key != master.key]:
         return Prose(
             f"{key} has replicas ({', '.join(replicas)}): retire them first, or move them with ",
             Command("relocate-replicas", key, other=master.key),

@@ -250,9 +250,7 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
         raise MoveRefusedError(
             f"{key} is a master and cannot be rebuilt; for a new, empty server, name its cluster with -a"
         )
-    keys = [
-        peer.key for peer in servers if key in (peer.master_key, *(link.master_key for link in peer.channels))
-    ]
+    keys = [peer.key for peer in servers if key in peer.source_keys]
     if has_leftover_channel(master, target):  # a copy of the master has that channel too
         keys = [other for other in keys if other not in (master.key, key)]
     if keys:

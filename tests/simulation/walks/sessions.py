@@ -6,6 +6,7 @@ from typing import Any
 
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
+from services.mysql.clients.processes import Process
 from services.mysql.dialect import dialect_for
 from services.mysql.protocol.reserved_connection import CONNECTION_USE
 from tests.simulation.recoveries import polls
@@ -39,6 +40,10 @@ class Session:
         return with_fields(
             known, facts | {"last_check_outcome": CheckOutcome.OK, "is_last_check_valid": True}
         )
+
+    async def processes(self) -> list[Process]:
+        await self._steps.reach(self.key)
+        return []
 
     async def is_read_only(self) -> bool:
         return (await self._steps.reach(self.key)).read_only
@@ -79,8 +84,6 @@ class Session:
             return [{"Value": CLIENTS}]
         if statement.startswith("SELECT @@server_id"):
             return [{"id": host.number}]
-        if statement == "SHOW PROCESSLIST":
-            return []
         assert statement.startswith("SHOW BINLOG EVENTS"), f"the simulation cannot answer {statement}"
         number = int(statement.split(".")[1][:6])
         earlier = host.earlier_logs[number - 2 : number - 1]

@@ -104,6 +104,8 @@ NOT_ON_THE_WIRE = {
     "received_at",
     "detached_at",
     "former_master_key",
+    "predecessor",
+    "last_check_awaits_disk",
     "leftover_source",
     "leftover_receiver_state",
     "unsettled_group_members",

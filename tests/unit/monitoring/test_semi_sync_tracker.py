@@ -11,6 +11,7 @@ from services.model.reported_replica import ReportedReplica
 from services.monitoring.instance_json import instance_from_json, instance_to_json
 from services.monitoring.inventory import Inventory
 from services.monitoring.policy import InventoryPolicy
+from services.mysql.clients.processes import parse_processes
 from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
 from tests.unit.planning.builders import LOSSLESS, acknowledging, decide, key, master
@@ -186,12 +187,14 @@ def test_semi_sync_is_lossless_again_once_a_replica_has_caught_up_past_the_lapse
 
 
 def test_only_the_dump_thread_of_the_absent_replica_is_chosen():
-    processes = [
-        {"Id": 1, "User": "repl", "Host": "10.0.0.1:4000", "Command": "Binlog Dump GTID"},
-        {"Id": 2, "User": "repl", "Host": "10.0.0.2:4000", "Command": "Binlog Dump GTID"},
-        {"Id": 3, "User": "cdc", "Host": "10.0.0.2:4001", "Command": "Binlog Dump"},
-        {"Id": 4, "User": "repl", "Host": "10.0.0.2:4002", "Command": "Query"},
-    ]
+    processes = parse_processes(
+        [
+            {"Id": 1, "User": "repl", "Host": "10.0.0.1:4000", "Command": "Binlog Dump GTID"},
+            {"Id": 2, "User": "repl", "Host": "10.0.0.2:4000", "Command": "Binlog Dump GTID"},
+            {"Id": 3, "User": "cdc", "Host": "10.0.0.2:4001", "Command": "Binlog Dump"},
+            {"Id": 4, "User": "repl", "Host": "10.0.0.2:4002", "Command": "Query"},
+        ]
+    )
     absent = [acknowledging("b", replication_user="repl")]
     assert find_dump_threads(processes, absent, {"10.0.0.2"}, set()) == [2]
     assert find_dump_threads(processes, absent, {"b"}, {"10.0.0.1"}) == [2]

@@ -10,6 +10,7 @@ import pytest
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.mysql.clients.processes import Process
 from services.mysql.polling.channels_from_rows import apply_replica_status
 from services.mysql.polling.instance_from_answers import discovered_replicas
 from services.mysql.polling.instance_from_rows import apply_semi_sync, apply_settings, apply_variables
@@ -229,7 +230,7 @@ def _rows(values: dict[str, str]) -> list[dict[str, Any]]:
 
 def _discover(registered: list[tuple[str, int]], dumps: list[str], *, is_listed: bool = True) -> list[str]:
     rows = [{"Host": host, "Port": port} for host, port in registered]
-    found = discovered_replicas(rows, [{"Host": host} for host in dumps], 3306, is_listed=is_listed)
+    found = discovered_replicas(rows, [Process(host=host) for host in dumps], 3306, is_listed=is_listed)
     return [str(key) for key in found]
 
 
