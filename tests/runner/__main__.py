@@ -11,13 +11,16 @@ import re
 import shutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Sequence
+from functools import cache
+from pathlib import Path
 
 import pytest
 
+from tests.runner.changes import RECORD
 from tests.runner.parts import DEFAULT, PARTS, Part
-from tests.runner.passed_parts import PassedParts
-from tests.runner.progress import FAILURES
+from tests.runner.passed_parts import PassedParts, Result
+from tests.runner.progress import FAILURES, count_skips, forget_results, read_passed
 from tests.runner.supervision import interrupt_on_signals, run_supervised
 from tests.support.folders import remove_folders_of_killed_runs
 from tests.support.hosts.namespaces import remove_namespaces_of_killed_runs
@@ -31,12 +34,14 @@ _PARALLEL = ("--numprocesses", "3", "--dist", "loadfile", "--no-loadscope-reorde
 # The tests that run alone leave about one core idle, which the default part gives to those that only compute.
 _BESIDE_ALONE = ("--numprocesses", "2", "--dist", "loadfile", "--no-loadscope-reorder", "--fill-idle-time")
 _INTERRUPTED = 130
+_HOW_TO_CONTINUE = "To run only the tests that have not passed, repeat the command with --continue."
 
 
 def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(
         "scripts/test",
-        usage="%(prog)s [--quick | --long [PART ...]] [--continue | PYTEST ARGUMENT ...]",
+        usage="%(prog)s [--quick | --long [PART ...]] [--continue | PYTEST ARGUMENT ...]\n"
+        "       %(prog)s --release [OLDER PART ...]",
         description=__doc__,
         epilog=f"parts: {', '.join(PARTS)}",
         allow_abbrev=False,
@@ -49,7 +54,17 @@ def main(arguments: list[str]) -> int:
         action="store_true",
         help="leave out the parts and tests that have passed",
     )
+    parser.add_argument(
+        "--release",
+        nargs="*",
+        metavar="OLDER PART",
+        help=f"run nothing, but fail unless {RECORD} has a current result of every part that is not named",
+    )
     options, rest = parser.parse_known_args(arguments)
+    if options.release is not None and (
+        rest or options.quick or options.long or options.resume or set(options.release) - set(PARTS)
+    ):
+        parser.error(f"--release takes only the names of parts, which are {', '.join(PARTS)}")
     names = list(itertools.takewhile(PARTS.__contains__, rest)) if options.long else []
     rest = rest[len(names) :]
     if options.long and rest and re.fullmatch(r"[a-z][a-z-]*", rest[0]) and not (ROOT / rest[0]).exists():
@@ -63,60 +78,108 @@ def main(arguments: list[str]) -> int:
     if rest and not names:
         return run_supervised([*_PYTEST, *(() if options.long else ("-m", DEFAULT.marks)), *rest])
     try:
-        passed = PassedParts(_PROGRESS / "passed-parts", ROOT)
+        passed = PassedParts(ROOT)
     except ValueError as error:
         parser.error(str(error))
+    if options.release is not None:
+        return _report(list(PARTS.values()), passed, {}, accepted=options.release)
     if status := run_supervised([str(_PREPARE), *(["--long"] if options.long else [])]):
         return status
-    parts = [PARTS[name] for name in names or PARTS] if options.long else [DEFAULT]
-    return _run_parts(parts, rest, passed, resume=options.resume)
+    if not options.long:
+        return _run_default(passed, resume=options.resume)
+    return _run_parts([PARTS[name] for name in names or PARTS], rest, passed, resume=options.resume)
+
+
+def _run_default(passed: PassedParts, *, resume: bool) -> int:
+    """Run the default tests without recording them, so that the checkout stays unchanged."""
+    if not resume:
+        shutil.rmtree(_PROGRESS / DEFAULT.name, ignore_errors=True)
+    if (result := _run_timed(DEFAULT, [], passed)) is None:
+        print("", _failure(DEFAULT), _HOW_TO_CONTINUE, sep="\n")
+        return 1
+    stale = passed.staleness(result.commit, DEFAULT.test_files()) if resume else None
+    print(f"\n{result}" + (f", but {stale.why}: repeat it without --continue" if stale else ""))
+    return 1 if stale else 0
 
 
 def _run_parts(parts: list[Part], pytest_arguments: list[str], passed: PassedParts, *, resume: bool) -> int:
-    if not resume:
-        for part in parts:
+    for part in parts:
+        result = passed.results.get(part.name)
+        stale = result and passed.staleness(result.commit, part.test_files())
+        if not resume:
             shutil.rmtree(_PROGRESS / part.name, ignore_errors=True)
+        if result and not pytest_arguments and (not resume or (stale and not stale.is_source)):
             passed.record(part.name, None)
-    results = {part.name: "passed" if part.name in passed.commits else "not finished" for part in parts}
+    outcomes = {}
     try:
-        for part in [part for part in parts if part.name not in passed.commits]:
+        for part in [part for part in parts if pytest_arguments or part.name not in passed.results]:
             print(f"Running part {part.name}", flush=True)
-            began, commit = time.monotonic(), _first_commit(part, passed)
-            has_passed = _run_part(part, pytest_arguments)
-            if has_passed and not pytest_arguments:  # arguments may have selected only some tests
-                passed.record(part.name, commit)
-            minutes = f"in {(time.monotonic() - began) / 60:.1f} min"
-            log = (_PROGRESS / part.name / FAILURES).relative_to(ROOT)
-            results[part.name] = f"passed {minutes}" if has_passed else f"FAILED {minutes}: see {log}"
+            if (result := _run_timed(part, pytest_arguments, passed)) is None:
+                outcomes[part.name] = _failure(part)
+            if not (result and pytest_arguments):  # arguments may have selected only some tests
+                passed.record(part.name, result)
     finally:
-        print("", *_summary(results, passed), sep="\n")
-        is_complete = all(result.startswith("passed") for result in results.values())
-        if not is_complete:
-            print("To run only the tests that have not passed, repeat the command with --continue.")
-    return 0 if is_complete else 1
+        if pytest_arguments:
+            print("", *outcomes.values(), sep="\n")
+        status = int(bool(outcomes)) if pytest_arguments else _report(parts, passed, outcomes)
+    return status
 
 
-def _first_commit(part: Part, passed: PassedParts) -> str:
-    """Return the commit on which the part began, because a continued run keeps the results from then."""
-    file = _PROGRESS / part.name / "commit"
-    if not file.exists():
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(passed.current_commit(), encoding="utf-8")
-    return file.read_text(encoding="utf-8")
+def _failure(part: Part) -> str:
+    return f"FAILED: see {(_PROGRESS / part.name / FAILURES).relative_to(ROOT)}"
 
 
-def _summary(results: dict[str, str], passed: PassedParts) -> Iterator[str]:
-    outdated = []
-    for name, result in results.items():
-        if name not in passed.commits:
-            yield f"{name:<14}{result}"
-        elif why := passed.why_outdated(name):
-            outdated.append(name)
-            yield f"{name:<14}{result} on {passed.commits[name]}, but {why}"
-        else:
-            yield f"{name:<14}{result} on {passed.commits[name]}"
+def _report(
+    parts: list[Part], passed: PassedParts, failures: dict[str, str], accepted: Sequence[str] = ()
+) -> int:
+    """Print the result of each part, and return 1 if one is missing, or outdated and not ``accepted``."""
+    missing, outdated = [part.name for part in parts if part.name not in passed.results], []
+    print()
+    for part in parts:
+        result = passed.results.get(part.name)
+        line = str(result or failures.get(part.name, "has not passed"))
+        if result and (stale := passed.staleness(result.commit, part.test_files())):
+            is_accepted = stale.is_older and part.name in accepted
+            line += f", but {stale.why}{' (accepted)' if is_accepted else ''}"
+            outdated += [] if is_accepted else [part.name]
+        print(f"{part.name:<14}{line}")
+    if missing:
+        print(f"To run the tests that have not passed: scripts/test --long {' '.join(missing)} --continue")
     if outdated:
-        yield f"Repeat those that the changes can affect: scripts/test --long {' '.join(outdated)}"
+        print(f"Repeat those that the changes can affect: scripts/test --long {' '.join(outdated)}")
+    return 1 if missing or outdated else 0
+
+
+def _run_timed(part: Part, pytest_arguments: list[str], passed: PassedParts) -> Result | None:
+    """Run the tests of the part that have not passed yet. Return None if one fails."""
+    folder, began = _PROGRESS / part.name, time.monotonic()
+    commit, timer = _tested_commit(folder, passed), folder / "minutes"
+    minutes = float(timer.read_text(encoding="utf-8")) if timer.exists() else 0.0
+    try:
+        has_passed = _run_part(part, pytest_arguments)
+    finally:
+        minutes += (time.monotonic() - began) / 60
+        timer.write_text(str(minutes), encoding="utf-8")
+    return (
+        Result(commit, round(minutes, 1), len(read_passed(folder)), count_skips(folder))
+        if has_passed
+        else None
+    )
+
+
+def _tested_commit(folder: Path, passed: PassedParts) -> str:
+    """Forget the results of tests that have changed, and return the commit for which the rest holds.
+
+    After a change to the source, that is still the commit on which the part began.
+    """
+    file, checkout = folder / "commit", passed.checkout
+    folder.mkdir(parents=True, exist_ok=True)
+    commit = file.read_text(encoding="utf-8") if file.exists() else checkout.commit()
+    if (changes := checkout.changes_since(commit)) is not None:
+        forget_results(folder, cache(lambda test_file: bool(checkout.affecting(changes, [test_file]))))
+        commit = commit if changes.source else checkout.commit()
+    file.write_text(commit, encoding="utf-8")
+    return commit
 
 
 def _run_part(part: Part, pytest_arguments: list[str]) -> bool:

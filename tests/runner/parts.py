@@ -28,6 +28,13 @@ class Part:
         )
         return [*(path for path in self.paths if not path.is_dir()), *found]
 
+    def test_files(self) -> list[str]:
+        """Return the files of its tests, as paths from the root of the checkout."""
+        files = (
+            file for path in self.targets() for file in (path.rglob("test_*.py") if path.is_dir() else [path])
+        )
+        return [file.relative_to(ROOT).as_posix() for file in files]
+
 
 def _folders(*names: str) -> tuple[Path, ...]:
     return tuple(_TESTS / name for name in names)

@@ -1,69 +1,69 @@
-"""Records the commit on which each part has passed, in one file that can be copied to another machine."""
+"""The committed record of the parts that have passed, and whether each result still holds."""
 
 from __future__ import annotations
 
-import subprocess
+import json
+from collections.abc import Iterable
 from pathlib import Path
+from typing import NamedTuple
 
-_SOURCE = ("actors", "api", "services", "orchestray", "deploy", "pyproject.toml", "constraints.txt")
-_MODIFIED = "+modified"
-_GIT_SECONDS = 60
+import msgspec
+
+from tests.runner.changes import MODIFIED, RECORD, Checkout
+
+
+class Result(msgspec.Struct, frozen=True):
+    commit: str
+    minutes: float
+    passed: int
+    skipped: dict[str, int]
+    """The number of tests for each reason, including the expected failures."""
+
+    def __str__(self) -> str:
+        counts = f"{self.passed} passed, {sum(self.skipped.values())} skipped"
+        return f"{counts} in {self.minutes:.1f} min on {self.commit}"
+
+
+class Staleness(NamedTuple):
+    why: str
+    is_older: bool = True
+    """False if it is unknown what was tested."""
+    is_source: bool = True
+    """False if only tests have changed."""
 
 
 class PassedParts:
-    """The lines of ``file`` are ``PART COMMIT``. ``checkout`` is the repository that is tested."""
+    def __init__(self, root: Path) -> None:
+        self._file = root / RECORD
+        self.checkout = Checkout(root)
+        try:
+            text = self._file.read_text(encoding="utf-8-sig") if self._file.exists() else "{}"
+            self.results = msgspec.json.decode(text, type=dict[str, Result])
+        except ValueError as error:
+            raise ValueError(
+                f"{self._file} is damaged ({error}): restore it with git, or delete it"
+            ) from None
 
-    def __init__(self, file: Path, checkout: Path) -> None:
-        self._file = file
-        self._checkout = checkout
-        lines = file.read_text(encoding="utf-8-sig").splitlines() if file.exists() else []
-        self.commits: dict[str, str] = {}
-        for number, words in enumerate(map(str.split, lines), 1):
-            if len(words) == 2:
-                self.commits[words[0]] = words[1]
-            elif words:
-                raise ValueError(f"line {number} of {file} is not PART COMMIT: correct or delete it")
-
-    def current_commit(self) -> str:
-        """Return the commit of the checkout, with a suffix if its source has uncommitted changes."""
-        head = self._git("rev-parse", "--short=12", "HEAD")
-        if head is None:
-            return "unknown"
-        return head if self._changed_since(head) == [] else head + _MODIFIED
-
-    def record(self, part: str, commit: str | None) -> None:
-        """Store the commit on which the part has passed, or with None that it has failed."""
-        if commit is None:
-            self.commits.pop(part, None)
+    def record(self, part: str, result: Result | None) -> None:
+        """Store the result of a part that has passed, or with None that it has not."""
+        if result is None:
+            self.results.pop(part, None)
         else:
-            self.commits[part] = commit
-        text = "".join(f"{name} {passed_on}\n" for name, passed_on in self.commits.items())
-        self._file.parent.mkdir(parents=True, exist_ok=True)
+            self.results[part] = result
+        text = json.dumps(msgspec.to_builtins(dict(sorted(self.results.items()))), indent=2)
         draft = self._file.with_suffix(".new")
-        draft.write_text(text, encoding="utf-8")
+        draft.write_text(f"{text}\n", encoding="utf-8")
         draft.replace(self._file)
 
-    def why_outdated(self, part: str) -> str:
-        """Return why the part's result may not hold for the source in the checkout, or ""."""
-        commit = self.commits[part]
-        if commit.endswith(_MODIFIED):
-            return "the source had uncommitted changes"
-        changed = self._changed_since(commit)
-        if changed is None:
-            return "this checkout lacks that commit"
-        if len(changed) > 1:
-            return f"{len(changed)} source files have changed since"
-        return f"{changed[0]} has changed since" if changed else ""
-
-    def _changed_since(self, commit: str) -> list[str] | None:
-        changed = self._git("diff", "--name-only", "--end-of-options", commit, "--", *_SOURCE)
-        new = self._git("ls-files", "--others", "--exclude-standard", "--", *_SOURCE)
-        return None if changed is None or new is None else [*changed.splitlines(), *new.splitlines()]
-
-    def _git(self, *arguments: str) -> str | None:
-        command = ["git", "-C", str(self._checkout), *arguments]
-        try:
-            done = subprocess.run(command, capture_output=True, text=True, timeout=_GIT_SECONDS, check=True)
-        except (OSError, subprocess.SubprocessError):
+    def staleness(self, commit: str, test_files: Iterable[str]) -> Staleness | None:
+        """Return why a result of these tests on that commit may not hold for the checkout."""
+        if commit.endswith(MODIFIED):
+            return Staleness("the checkout had uncommitted changes", is_older=False)
+        if (changes := self.checkout.changes_since(commit)) is None:
+            return Staleness("this checkout lacks that commit", is_older=False)
+        changed = changes.source or self.checkout.affecting(changes, test_files)
+        if not changed:
             return None
-        return done.stdout.strip()
+        kind = "source" if changes.source else "test"
+        what = f"{len(changed)} {kind} files have" if changed[1:] else f"{changed[0]} has"
+        return Staleness(f"{what} changed since", is_source=bool(changes.source))

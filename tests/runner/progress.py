@@ -1,18 +1,21 @@
 """A pytest plugin that records each result at once, so that an interrupted run can continue.
 
 With ``--progress FOLDER``, tests that are listed in ``FOLDER/passed`` are deselected, and tests that pass are
-added to that file with their duration. Failures are appended to ``FOLDER/failures.log``.
+added to that file with their duration. Skipped tests are appended to ``FOLDER/skipped``, and failures to
+``FOLDER/failures.log``.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 PASSED = "passed"
+SKIPPED = "skipped"
 FAILURES = "failures.log"
 
 
@@ -28,14 +31,32 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(_Deselector(config.workerinput[PASSED]))
     else:
         folder.mkdir(parents=True, exist_ok=True)
-        config.pluginmanager.register(_Deselector(_read_passed(folder)))
+        config.pluginmanager.register(_Deselector(read_passed(folder)))
         config.pluginmanager.register(_Recorder(folder))
 
 
-def _read_passed(folder: Path) -> list[str]:
-    file = folder / PASSED
-    lines = file.read_text(encoding="utf-8").splitlines() if file.exists() else []
-    return [line.partition(" ")[2] for line in lines]
+def _lines(file: Path) -> list[str]:
+    return file.read_text(encoding="utf-8").splitlines() if file.exists() else []
+
+
+def read_passed(folder: Path) -> list[str]:
+    return [line.partition(" ")[2] for line in _lines(folder / PASSED)]
+
+
+def count_skips(folder: Path) -> dict[str, int]:
+    """Count the skipped tests by their reason. A continued run tries each of them again."""
+    reasons = dict(line.split("\t", 1) for line in _lines(folder / SKIPPED))
+    for test in read_passed(folder):
+        reasons.pop(test, None)
+    return dict(sorted(Counter(reasons.values()).items()))
+
+
+def forget_results(folder: Path, is_outdated: Callable[[str], bool]) -> None:
+    """Remove the results of the test files for which ``is_outdated`` holds."""
+    for name, start in ((PASSED, 1), (SKIPPED, 0)):
+        lines = _lines(folder / name)
+        kept = (line for line in lines if not is_outdated(line.partition("::")[0].split(" ")[start]))
+        (folder / name).write_text("".join(f"{line}\n" for line in kept), encoding="utf-8")
 
 
 class _Deselector:
@@ -62,6 +83,9 @@ class _Recorder:
         if report.failed:
             sections = "".join(f"--- {title}\n{text}\n" for title, text in report.sections)
             self._append(FAILURES, f"FAILED {report.nodeid}\n{report.longreprtext}\n{sections}")
+        if report.skipped:
+            reason = report.wasxfail if hasattr(report, "wasxfail") else report.longrepr[-1]
+            self._append(SKIPPED, f"{report.nodeid}\t{' '.join(reason.removeprefix('Skipped:').split())}")
         if report.when == "teardown":
             phases = self._phases.pop(report.nodeid)
             if len(phases) == 3 and all(phase.passed for phase in phases):  # setup, call and teardown

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import signal
@@ -14,9 +15,11 @@ import pytest
 
 from services.sandbox.processes import Process
 from tests.runner import __main__ as runner
+from tests.runner import parts
 from tests.runner.__main__ import main
+from tests.runner.changes import RECORD
 from tests.runner.parts import DEFAULT, PARTS, Part
-from tests.runner.progress import FAILURES
+from tests.runner.progress import FAILURES, count_skips, read_passed
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
@@ -30,6 +33,7 @@ def checked_afterwards():
     assert pathlib.Path("fixed").exists()
 
 def test_passes(): pass
+def test_skips(): pytest.skip("no  server")
 def test_fails(): assert pathlib.Path("fixed").exists()
 def test_fails_in_teardown(checked_afterwards): pass
 """
@@ -55,38 +59,65 @@ def test_an_unknown_part_is_refused_with_the_list_of_parts(capsys: pytest.Captur
 
 
 class Checkout:
-    """A repository in which the runner's commands are recorded instead of run."""
+    """A repository with two parts, in which each test is recorded instead of run."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.folder, self.failing = folder, ""
+        self.folder, self.failing, self.status = folder, "", 0
         self.commands: list[str] = []
-        self.record = folder / "build" / "passed-parts"
-        monkeypatch.setattr(runner, "ROOT", folder)
+        self.ran: set[str] = set()
+        self.record = folder / RECORD
+        named = {name: Part(name, (folder / "tests" / name,)) for name in ("raft", "api")}
+        for module in (runner, parts):
+            monkeypatch.setattr(module, "ROOT", folder)
+            monkeypatch.setattr(module, "PARTS", named)
         monkeypatch.setattr(runner, "_PROGRESS", folder / "build")
         monkeypatch.setattr(runner, "run_supervised", self._run)
-        monkeypatch.setattr(Part, "targets", lambda part: [folder / f"{part.name}-tests"])
-        (folder / "services").mkdir()
         self.git("init")
+        self.commit("tests/raft/test_members.py", "from tests.support import members")
+        self.commit("tests/support/members.py", "import tests.support.ports")
+        for path in (
+            "tests/support/ports.py",
+            "tests/raft/test_log.py",
+            "tests/api/test_routes.py",
+            "services/a.py",
+        ):
+            self.first = self.commit(path)
 
     def _run(self, command: list[str]) -> int:
         self.commands.append(" ".join(command))
-        return int(f"{self.failing}-tests" in command)
+        progress = [Path(word.partition("=")[2]) for word in command if word.startswith("--progress=")]
+        for file in (word for word in command if word.endswith(".py")):
+            if Path(file).stem == self.failing:
+                return 1
+            if f"{file}::test" not in read_passed(progress[0]):
+                self.ran.add(Path(file).stem)
+                with (progress[0] / "passed").open("a") as passed:
+                    print(f"0.1 {file}::test", file=passed)
+        return 0
 
     def git(self, *words: str) -> str:
         command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.com", *words]
         return subprocess.check_output(command, cwd=self.folder, text=True, timeout=60).strip()
 
-    def commit(self, path: str) -> str:
-        (self.folder / path).write_text(path)
+    def commit(self, path: str, text: str = "") -> str:
+        (self.folder / path).parent.mkdir(parents=True, exist_ok=True)
+        with (self.folder / path).open("a") as file:
+            print(text, file=file)
         self.git("add", path)
         self.git("commit", "-m", path)
         return self.git("rev-parse", "--short=12", "HEAD")
 
     def run(self, *arguments: str) -> set[str]:
-        """Return the names of the parts that have run."""
-        self.commands.clear()
-        main(["--long", "raft", "api", *arguments])
-        return {name for name in PARTS if any(f" {name}-tests " in line for line in self.commands)}
+        """Return the test files that have run."""
+        self.ran = set()
+        self.status = main(["--long", "raft", "api", *arguments])
+        return self.ran
+
+    def commits(self) -> dict[str, str]:
+        return {name: result["commit"] for name, result in json.loads(self.record.read_text()).items()}
+
+
+ALL_FILES = {"test_log", "test_members", "test_routes"}
 
 
 @pytest.fixture
@@ -100,57 +131,79 @@ def test_one_path_is_tested_without_the_installer_and_the_checks(checkout: Check
     assert " -m pytest " in command and command.endswith("tests/unit/views")
 
 
-def test_one_file_carries_the_passed_parts_to_another_machine(checkout: Checkout, capsys) -> None:
-    first, checkout.failing = checkout.commit("services/a.py"), "api"
-    assert checkout.run() == {"raft", "api"}
-    carried = checkout.record.read_text()
-    assert carried == f"raft {first}\n"
-    shutil.rmtree(checkout.record.parent)
-    checkout.record.parent.mkdir()
-    checkout.record.write_text(carried.replace("\n", "\r\n\r\n"), encoding="utf-8-sig")
-    second, checkout.failing = checkout.commit("README.md"), ""
-    assert checkout.run("--continue") == {"api"}
-    assert checkout.record.read_text() == f"raft {first}\napi {second}\n"
-    assert "Repeat" not in capsys.readouterr().out
-    checkout.failing = "raft"
-    assert checkout.run() == {"raft", "api"} and checkout.record.read_text() == f"api {second}\n"
+def test_the_committed_record_carries_the_passed_parts_to_another_machine(checkout: Checkout) -> None:
+    checkout.failing = "test_routes"
+    checkout.run()
+    assert checkout.status == 1 and main(["--release", "api"]) == 1
+    assert json.loads(checkout.record.read_text())["raft"]["passed"] == 2
+    shutil.rmtree(checkout.folder / "build")
+    checkout.record.write_text(checkout.record.read_text().replace("\n", "\r\n"), encoding="utf-8-sig")
+    for path in (RECORD, "README.md", "tests/README.md", "docs/picture.png"):
+        last = checkout.commit(path)
+    checkout.failing = ""
+    assert checkout.run("--continue") == {"test_routes"} and checkout.status == 0
+    assert checkout.commits() == {"raft": checkout.first, "api": last} and main(["--release"]) == 0
+    checkout.failing = "test_log"
+    checkout.run()
+    assert checkout.commits() == {"api": last}
 
 
-def test_results_older_than_the_source_are_listed_but_not_repeated(checkout: Checkout, capsys) -> None:
-    first, checkout.failing = checkout.commit("services/a.py"), "api"
+def test_results_older_than_the_source_fail_unless_they_are_accepted_by_name(
+    checkout: Checkout, capsys
+) -> None:
+    checkout.failing = "test_members"
     checkout.run()
     checkout.commit("services/fix.py")
     checkout.failing = ""
-    assert checkout.run("--continue") == {"api"}  # its other tests have passed before the fix
+    assert checkout.run("--continue") == {"test_members"} and checkout.status == 1
     output = capsys.readouterr().out
-    assert output.count(f" on {first}, but services/fix.py has changed since") == 2
+    assert output.count(f" on {checkout.first}, but services/fix.py has changed since") == 2
     assert output.endswith("scripts/test --long raft api\n")
+    assert [main(["--release", *older]) for older in ([], ["raft"], ["raft", "api"])] == [1, 1, 0]
 
 
-def test_a_result_without_a_known_source_is_never_current(checkout: Checkout, capsys) -> None:
-    checkout.commit("services/a.py")
+@pytest.mark.parametrize(
+    ("changed", "repeated"),
+    [
+        ("tests/raft/test_log.py", {"test_log"}),
+        ("tests/support/ports.py", {"test_members"}),
+        ("tests/raft/conftest.py", {"test_log", "test_members"}),
+        ("tests/raft/program.py", {"test_log", "test_members"}),
+        ("tests/conftest.py", ALL_FILES),
+        ("tests/data/store.json", ALL_FILES),
+        ("tests/support/unused.py", set()),
+    ],
+)
+def test_a_change_to_the_tests_outdates_those_that_can_use_it(checkout: Checkout, changed, repeated) -> None:
+    checkout.run()
+    checkout.commit(changed)
+    assert main(["--release"]) == bool(repeated)
+    assert checkout.run("--continue") == repeated
+    assert checkout.status == main(["--release"]) == 0
+
+
+def test_a_result_without_a_known_source_is_never_accepted(checkout: Checkout, capsys) -> None:
     (checkout.folder / "services" / "new.py").touch()
     checkout.run()
     (checkout.folder / "services" / "new.py").unlink()
-    checkout.record.write_text(checkout.record.read_text() + "api 0123456789ab\n")
+    modified = f"{checkout.first}+modified"
+    checkout.record.write_text(checkout.record.read_text().replace(modified, "0123456789ab", 1))
     capsys.readouterr()
-    assert checkout.run("--continue") == set()
+    assert main(["--release", "raft", "api"]) == 1
     output = capsys.readouterr().out
     assert "had uncommitted changes" in output and "this checkout lacks that commit" in output
 
 
 def test_a_part_has_not_passed_if_only_some_of_its_tests_ran(checkout: Checkout) -> None:
-    checkout.commit("services/a.py")
     checkout.run("-k", "one")
-    assert checkout.run("--continue") == {"raft", "api"}
+    assert checkout.status == 0 and not checkout.record.exists()
 
 
 def test_a_damaged_record_is_refused_and_kept(checkout: Checkout, capsys) -> None:
-    checkout.record.parent.mkdir()
-    checkout.record.write_text("raft\n")
+    checkout.record.write_text('{"raft": 1}')
     with pytest.raises(SystemExit, match="2"):
         checkout.run("--continue")
-    assert "line 1 of" in capsys.readouterr().err and checkout.record.read_text() == "raft\n"
+    assert "is damaged" in capsys.readouterr().err and checkout.record.read_text() == '{"raft": 1}'
 
 
 @pytest.mark.slow
@@ -167,11 +220,12 @@ def test_a_continued_run_repeats_only_the_tests_that_have_not_passed(
         )
         return done.stdout.splitlines()[-1]
 
-    assert " 1 failed, 2 passed, 1 error " in summary()
+    assert " 1 failed, 2 passed, 1 skipped, 1 error " in summary()
     assert (tmp_path / "progress" / FAILURES).read_text().count("FAILED test_sample.py::test_fails") == 2
     (tmp_path / "fixed").touch()
     assert " 2 passed" in summary()
     assert "passed" not in summary()
+    assert count_skips(tmp_path / "progress") == {"no server": 1}
 
 
 @pytest.mark.slow
