@@ -12,7 +12,6 @@ from services.planning.failover.survival import Outcome, predict_commits
 from services.planning.frozen_cluster import is_receiving
 from services.planning.semi_sync.planned_stops import must_prepare_stop
 
-_STALLED_SECONDS = 2.0
 _BACKLOG_BYTES = 256 * 2**20
 """More than a busy master writes between its own poll and that of its replica."""
 
@@ -68,5 +67,5 @@ def _is_stalled(replica: Instance, master: Instance) -> bool:
     backlog = written.log_pos - (0 if files else read.log_pos)
     if files < 0 or backlog <= 0:
         return False
-    is_still = bool(replica.received_at) and replica.seen_at - replica.received_at >= _STALLED_SECONDS
-    return is_still or backlog > _BACKLOG_BYTES or files > 1
+    # A position alone proves nothing: the master may have been polled after the replica, and after a pause.
+    return bool(replica.unreceived_seconds) or backlog > _BACKLOG_BYTES or files > 1

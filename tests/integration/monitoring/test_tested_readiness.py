@@ -11,6 +11,7 @@ from dataclasses import replace
 import pymysql
 import pytest
 
+from services.mysql.dialect import dialect_for
 from services.sandbox.flavours import MARIADB
 from tests.integration.rewind.crashes import await_successor, crash, frozen, shown
 from tests.integration.routine.routine_jobs import restart_all
@@ -23,6 +24,7 @@ from tests.support.nodes.raft_nodes import RaftNodes
 
 pytestmark = pytest.mark.long
 REFUSED = "could not log in to its successor"
+_LOGGED = "SELECT CONVERT(argument USING utf8mb4) AS text FROM mysql.general_log"
 
 
 @pytest.fixture
@@ -153,8 +155,16 @@ def test_an_hourly_limit_is_left_to_the_replicas(cluster):
     master.execute(f"ALTER USER {account.user} WITH MAX_CONNECTIONS_PER_HOUR 2")
     cluster.reload(TestReplicationLogins=True)
     await_text(cluster, master, "has an hourly limit")
-    cluster.reload(Debug=True)  # which repeats the test
-    time.sleep(8)
+    first = min(cluster.servers[1:], key=lambda server: server.key)
+    first.execute("SET GLOBAL log_output = 'TABLE'", "SET GLOBAL general_log = ON")
+    query = dialect_for(first.variable("version")).stored_credentials_query or cluster.topology.account_query
+
+    def tests_begun():  # each test begins by reading the account there
+        return sum(query in str(row["text"]) for row in first.query(_LOGGED))
+
+    for count in (1, 2):  # once the second has begun, the first has ended
+        cluster.reload(Debug=count == 1)  # which repeats the test
+        cluster.until(lambda count=count: tests_begun() >= count)
     connect(cluster.servers[1], account).close()
 
 

@@ -123,6 +123,7 @@ def test_the_only_replica_that_keeps_up_is_not_retired(server_binary):
             backup.cursor().execute("LOCK TABLES app.large READ")
             for _ in range(6):
                 master.execute("INSERT INTO app.large (body) VALUES (REPEAT('x', 40000))")
+            cluster.until(lambda: cluster.client("retire", "-i", current.key, "--dry-run").returncode)
             assert f"commits would wait for {full.key}" in refusal(cluster, current)
             cluster.wait_for_write()
         cluster.synchronise()

@@ -4,11 +4,14 @@ from dataclasses import replace
 
 import pytest
 
+from services.model.coordinates import BinlogCoordinates
 from services.planning.eligibility import PromotionPolicy
 from services.planning.operations.retirement import plan_retirement
 from services.planning.operations.rolling_restart import Action, plan_rolling_restart
+from services.planning.operations.routine_checks import absence_of
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Refusal
+from tests.unit.analysis.verdicts import ACKS
 from tests.unit.planning.builders import (
     LOSSLESS,
     acknowledging,
@@ -36,6 +39,18 @@ def test_groups_and_co_masters_are_refused_by_name(facts, name):
     servers = (replace(MASTER, **facts), healthy_replica("a"), healthy_replica("b"))
     assert name in plan_rolling_restart(servers[0], servers, POLICY).refusal
     assert name in plan_retirement(servers[1], servers[0], servers, POLICY).reason
+
+
+@pytest.mark.parametrize("unreceived", [0, 3])
+def test_a_replica_that_was_polled_just_before_a_write_does_not_count_as_stalled(unreceived):
+    writer = master(
+        **LOSSLESS, is_last_check_valid=True, self_coordinates=BinlogCoordinates("log.000001", 900)
+    )
+    idle = {"read_coordinates": BinlogCoordinates("log.000001", 500), "received_at": 10.0, "seen_at": 70.0}
+    first, second = (healthy_replica(name, **ACKS) for name in "ab")
+    servers = writer, first, replace(second, **idle, unreceived_seconds=unreceived)
+    refusal = absence_of(first, writer, servers, POLICY).refusal
+    assert "does not keep up" in refusal if unreceived else not refusal
 
 
 def test_replicas_come_before_their_sources_and_done_or_delayed_ones_are_left_out():

@@ -142,6 +142,9 @@ async def test_a_recovery_interrupted_while_resuming_is_resumed_again(
 
     async def resumed() -> bool:
         await harness.coordinator.resume_open()  # as the Leader does each second
+        await (
+            harness.wait_until_idle()
+        )  # a call during the resumption could start a third, which finds no work
         return await harness.results() == [False]
 
     await wait_until_async(resumed, 20)
