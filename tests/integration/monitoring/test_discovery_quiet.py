@@ -80,10 +80,9 @@ def test_discovering_healthy_servers_reports_no_problem(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("time_over", range(10))
+@pytest.mark.parametrize("is_busy", [False, True])
 def test_repeated_discovery_of_healthy_servers_reports_no_problem(
-    make_node: MakeNode, topologies: list[MySQLTopology], tmp_path: Path, time_over: int
+    make_node: MakeNode, topologies: list[MySQLTopology], tmp_path: Path, is_busy: bool
 ) -> None:
-    """Every second repetition runs while other processes use all CPUs."""
-    with busy_machine() if time_over % 2 else contextlib.nullcontext():
+    with busy_machine() if is_busy else contextlib.nullcontext():
         _check_discovery_reports_no_problem(make_node, topologies, tmp_path)

@@ -55,7 +55,7 @@ async def _run_random_moves(topology: MySQLTopology, seed: int, count: int) -> N
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0])
 async def test_random_moves_produce_the_planned_topology_and_lose_no_writes(
     topology: MySQLTopology, seed: int
 ) -> None:

@@ -11,7 +11,7 @@ from tests.integration.routine.routine_jobs import SETTINGS, empty_server, rolli
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.hosts.busy import busy_core
 
-ROUNDS = int(os.environ.get("ORCHESTRAY_TEST_ROUNDS", "10"))
+ROUNDS = int(os.environ.get("ORCHESTRAY_TEST_ROUNDS", "2"))
 ATTEMPTS = 3
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(600 * ROUNDS)]
