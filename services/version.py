@@ -1,4 +1,4 @@
-"""The version and build ID, such as ``0.5.0+g1a2b3c4``. Outside a git checkout, the ID is a source digest."""
+"""The version and build ID, such as ``0.6.0+g1a2b3c4``. Outside a git checkout, the ID is a source digest."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import contextlib
 import hashlib
 from pathlib import Path
 
-RELEASE = "0.5.0"
+RELEASE = "0.6.0"
 """The release number, which must match pyproject.toml."""
 
 

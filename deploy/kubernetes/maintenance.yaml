@@ -17,7 +17,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: orchestray
-      image: orchestray:0.5.0
+      image: orchestray:0.6.0
       imagePullPolicy: IfNotPresent
       command: [tini, --, sleep, infinity]
       env:

@@ -122,7 +122,7 @@ spec:
           labelSelector: { matchLabels: { app.kubernetes.io/name: orchestray } }
       containers:
         - name: orchestray
-          image: orchestray:0.5.0 # add your registry, or load the image on each host
+          image: orchestray:0.6.0 # add your registry, or load the image on each host
           imagePullPolicy: IfNotPresent
           env:
             - name: ORCHESTRAY_RAFT_SECRET

@@ -40,6 +40,7 @@ WRITTEN_AT = {
     "0fbb477": "2026-12-30T20:15:36Z",
     "fdc398e2": "2027-01-01T10:30:45Z",
     "bec5dec0": "2027-01-02T15:50:37Z",
+    "7aaf5d29": "2027-01-04T15:33:37Z",
 }
 VOLATILE_FIELDS = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
@@ -48,6 +49,8 @@ VOLATILE_FIELDS = {
     "ReplicationChannels",
 }
 """Fields that the store does not keep, or that changed between the reply and the last write."""
+MOVED_SINCE_WRITTEN = {"7aaf5d29": {"ReadBinlogCoordinates", "ExecBinlogCoordinates", "RelaylogCoordinates"}}
+"""That store was last written before a replica had reconnected to the successor."""
 
 
 def recorded_reply(name: str, release: str = RELEASED.name) -> Any:
@@ -87,7 +90,8 @@ async def test_the_topology_of_a_released_store_is_unchanged(store: Store, relea
     assert len(current) == len(recorded) == 4
     for before in recorded:
         after = current[f"{before['Key']['Hostname']}:{before['Key']['Port']}"]
-        kept = {name: value for name, value in before.items() if name not in VOLATILE_FIELDS}
+        volatile = VOLATILE_FIELDS | MOVED_SINCE_WRITTEN.get(release, set())
+        kept = {name: value for name, value in before.items() if name not in volatile}
         assert without_new_fields(kept, after) == kept
 
 

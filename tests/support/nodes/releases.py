@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[3]
-RELEASES = ("291b2ca", "77a7177", "baea723", "0fbb477", "fdc398e2", "bec5dec0")
+RELEASES = ("291b2ca", "77a7177", "baea723", "0fbb477", "fdc398e2", "bec5dec0", "7aaf5d29")
 
 
 def check_out(commit, folder):
