@@ -63,11 +63,15 @@ from api.routes.routing import read_router, route
 from api.wire.codecs import key_to_wire
 from services.config import Settings
 from services.leadership.forwarding.client import CHALLENGE_PATH
-from services.model.request_errors import NodeError, OperationRunningError, RequestUnconfirmedError
+from services.model.request_errors import (
+    NodeError,
+    OperationRunningError,
+    PlanChangedError,
+    RequestUnconfirmedError,
+)
 from services.model.tags import InvalidTagError
 from services.node.interface import Node
 from services.node.startup_checks import refuse_unsupported
-from services.planning.plan import PLAN_CHANGED
 from services.registrations.durations import InvalidDurationError
 from services.store.errors import StoreError
 
@@ -229,7 +233,7 @@ async def _handle_request_error(request: Request, error: Exception) -> Response:
         body["ErrorCode"] = "still-running"
     elif isinstance(error, RequestUnconfirmedError):
         body["ErrorCode"] = "unconfirmed"
-    elif PLAN_CHANGED in str(error):
+    elif isinstance(error, PlanChangedError):
         body["ErrorCode"] = "plan-changed"
     return json_reply(body, _STATUS_BY_ERROR.get(type(error), 500))
 

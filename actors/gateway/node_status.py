@@ -13,7 +13,8 @@ from services.host.memory_kills import MemoryKills
 from services.host.times import utc_now
 from services.leadership.raft.from_settings import raft_config
 from services.leadership.raft.status import CANDIDATE, WAITING_FOR_LEADER, Member, MemberStatus
-from services.model.node_fault import STORE, NodeFault
+from services.model.advice_kinds import AdviceKind
+from services.model.node_fault import NodeFault
 from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.store.backend import backend_of
 from services.store.nodes import NodeRow
@@ -146,7 +147,9 @@ class StatusTracker:
         faults = [warning for warning in warnings if isinstance(warning, NodeFault)]
         if store_error := store_error or ("" if raft else self._lead.error):
             text = f"the store does not work, and a failover cannot start without it: {store_error}"
-            faults.append(NodeFault(text, "free space on its disk, or repair the backend", kind=STORE))
+            faults.append(
+                NodeFault(text, "free space on its disk, or repair the backend", kind=AdviceKind.STORE)
+            )
         return NodeStatus(
             faults=tuple(faults),
             hostname=self._spec.hostname,

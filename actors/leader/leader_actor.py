@@ -33,11 +33,13 @@ from services.integrations.publish.masters import PublishedMaster
 from services.leadership.election.raft_election import RaftElection
 from services.leadership.raft.errors import RaftError
 from services.leadership.raft.from_settings import member_id
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.model.records.recoveries import AuditEntry
 from services.model.request_errors import (
     NotLeaderError,
+    PlanChangedError,
     RefusedError,
     RequestUnconfirmedError,
     UnavailableError,
@@ -178,7 +180,8 @@ class LeaderActor:
         except ChangeInterruptedError as error:
             raise RequestUnconfirmedError(str(error)) from None
         except ChangeRefusedError as error:
-            raise RefusedError(str(error)) from None
+            refusal = PlanChangedError if error.kind is AdviceKind.PLAN_CHANGED else RefusedError
+            raise refusal(str(error)) from None
         if dry_run or result.instances:
             return result
         view = await patient_view(running.observer, request.key, result.plan.servers)

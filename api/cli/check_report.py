@@ -20,6 +20,8 @@ from services.inspection.proxy_survey import proxy_problems
 from services.inspection.rewind_survey import rewind_notes
 from services.inspection.setup_survey import SetupPlan, read_setup_plan
 from services.inspection.survey import survey
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.cluster import Cluster
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -41,7 +43,7 @@ from services.recovery.failover.outlook import (
     build_outlook,
     simulate_master_failure,
 )
-from services.views.readiness import ReadinessIssue, readiness_issues, readiness_notes
+from services.views.readiness import issue, readiness_issues, readiness_notes
 
 _READ_SECONDS = 5.0
 _NO_SEEDS = 'no servers to check: set "DiscoverySeeds": ["db1:3306"], or pass a server on the command line'
@@ -114,11 +116,11 @@ def cluster_reports(
         gaps += _setup_issues(plan)
         advice = asyncio.run(pool_problems(topology.instances_of(cluster), settings))
         advice += asyncio.run(proxy_problems(topology.instances_of(cluster), settings))
-        gaps += (ReadinessIssue(problem.cause, (problem.fix,)) for problem in advice)
+        gaps += advice
         exempt = asyncio.run(_exempt_accounts(master, settings))
         if exempt.unexpected or exempt.routines:
             risk = f"{exempt.message}, also on a replica or a replaced master, where those writes are lost"
-            gaps.append(ReadinessIssue(risk, exempt.fixes))
+            gaps.append(issue(risk, *exempt.fixes))
         if _promises_no_loss(outlook) and any(risk.loses_writes for risk in plan.risks):
             summary["Summary"] = (
                 f"{outlook.successor} would take over, but a restart can lose acknowledged writes"
@@ -126,7 +128,11 @@ def cluster_reports(
         yield {
             **summary,
             "Problems": [
-                {"Message": gap.message, "Fixes": list(gap.fixes), "IsPlanned": gap.is_planned}
+                {
+                    "Message": gap.cause,
+                    "Fixes": gap.fix.splitlines(),
+                    "IsPlanned": gap.kind is AdviceKind.PLANNED,
+                }
                 for gap in gaps
             ],
             "Plan": [step_to_wire(step) for step in plan.steps],
@@ -146,12 +152,12 @@ def cluster_reports(
         }
 
 
-def _setup_issues(plan: SetupPlan) -> Iterator[ReadinessIssue]:
+def _setup_issues(plan: SetupPlan) -> Iterator[Advice]:
     for risk in plan.risks:
-        yield ReadinessIssue(risk.message, (risk.fix,), is_planned=not plan.limit)
+        yield issue(risk.message, risk.fix, is_planned=not plan.limit)
     if plan.policy_problem:
         fix = 'add a replica, or set "OnLastReplicaLost": "continue"'
-        yield ReadinessIssue(plan.policy_problem, (fix,), is_planned=plan.adds_continue)
+        yield issue(plan.policy_problem, fix, is_planned=plan.adds_continue)
 
 
 def _promises_no_loss(outlook: Outlook) -> bool:

@@ -12,8 +12,8 @@ from services.analysis import AnalysisCode, ReplicationAnalysis
 from services.analysis.catalog import Consequence
 from services.analysis.families import is_newcomer
 from services.config import Settings
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import CheckOutcome
-from services.model.node_fault import LOGIN, STORE
 from services.model.topology.tree import Topology
 from services.monitoring.policy import MISSED_POLLS
 from services.node.interface import Node
@@ -27,14 +27,17 @@ OTHERS = "(others)"
 """The label shared by all clusters beyond ``CLUSTERS_MAX``."""
 REPLICAS_MAX = 1000
 """Per-replica lag is omitted if there are more servers than this."""
-_FAULT_MEANINGS = {LOGIN: "its MySQL password no longer logs in", STORE: "its store does not work"}
+_FAULT_MEANINGS = {
+    AdviceKind.LOGIN: "its MySQL password no longer logs in",
+    AdviceKind.STORE: "its store does not work",
+}
 _REPORT_DELAY_SECONDS = 2.0  # time for a poll result to reach the gateway
 
 
 def cluster_families(node: Node, overview: Overview) -> Iterator[Metric]:
     topology = node.topology
     labels = _cluster_labels(topology, overview)
-    faults = {(fault.kind, _FAULT_MEANINGS[fault.kind]): 1.0 for fault in overview.holding.faults}
+    faults = {(fault.kind.value, _FAULT_MEANINGS[fault.kind]): 1.0 for fault in overview.holding.faults}
     help_text = "1 for each fault of this node that would make a failover fail, unless another node leads."
     yield gauges("orchestray_node_fault", help_text, ("fault", "meaning"), faults)
     yield _writable_metric(overview.lines, labels)

@@ -11,6 +11,7 @@ from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import read_router, route
 from services.analysis.families import family_of
 from services.config.addresses import parse_listen_address
+from services.model.advice import Command
 
 reads = read_router()
 _ALL_INTERFACES = ("", "0.0.0.0", "::")  # noqa: S104
@@ -41,7 +42,7 @@ async def routed_servers(call: ToCall) -> Response:
     family = family_of(call.topology, call.cluster(call.query("cluster")).master_key)
     cluster = family.cluster
     if not (alias := cluster.id if cluster.alias in ("", cluster.name) else cluster.alias):
-        raise BadRequestError(f"{cluster.name} has no alias: set one with `orchestray -c set-cluster-alias`")
+        raise BadRequestError(f"{cluster.name} has no alias: set one with {Command('set-cluster-alias')}")
     versions = {str(server.key): server.version for server in family.servers(call.topology)}
     return json_reply(RoutedCluster(Alias=alias, Versions=versions))
 

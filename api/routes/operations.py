@@ -21,6 +21,7 @@ from api.wire.json_types import InstanceCoordinates, Key, Takeover
 from api.wire.operations import Plan, plan_to_wire
 from api.wire.recoveries import recovery_to_wire
 from services.analysis.families import family_of
+from services.model.advice import Command
 from services.model.coordinates import BinlogCoordinates
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance
@@ -128,6 +129,10 @@ def _format_failures(result: OperationResult) -> str:
     return "; ".join(f"{key}: {reason}" for key, reason in result.failures)
 
 
+def _progress_hint(uid: str) -> str:
+    return "progress: " + Command("operation", options=f"--uid {uid}").line
+
+
 def _warning_suffix(result: OperationResult) -> str:
     """Return the warning suffix for a message. The client prints the text after ``warning:`` as an error."""
     text = "; ".join(filter(None, (_format_failures(result), result.plan.warning)))
@@ -224,10 +229,7 @@ def _rebuild_reply(call: Call, request: OperationRequest, result: OperationResul
     assert result.recovery is not None
     uid = result.recovery.uid
     caveat = f", although {result.plan.warning}" if result.plan.warning else ""
-    message = (
-        f"rebuilding {request.key} from {result.plan.successor}{caveat}; progress: "
-        f"orchestray -c operation --uid {uid}"
-    )
+    message = f"rebuilding {request.key} from {result.plan.successor}{caveat}; {_progress_hint(uid)}"
     return call.ok(message, uid)
 
 
@@ -272,7 +274,7 @@ async def rebuild(call: ToCall) -> Response:
 def _rewind_reply(call: Call, request: OperationRequest, result: OperationResult) -> Response:
     assert result.recovery is not None
     uid, caveat = result.recovery.uid, f", although {result.plan.warning}" if result.plan.warning else ""
-    return call.ok(f"rewinding {request.key}{caveat}; progress: orchestray -c operation --uid {uid}", uid)
+    return call.ok(f"rewinding {request.key}{caveat}; {_progress_hint(uid)}", uid)
 
 
 @route(

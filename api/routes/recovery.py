@@ -21,7 +21,7 @@ from services.analysis import ReplicationAnalysis
 from services.analysis.families import Family, families_of
 from services.changes.journal.reply_warning import read_warning
 from services.host.times import add_seconds, utc_now
-from services.model.advice import commands_of
+from services.model.advice import Command, commands_of
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.model.request_errors import RefusedError, UnknownInstanceError
@@ -260,9 +260,7 @@ async def follow_promotion(call: ToCall, host: str, port: str, new_host: str, ne
     await call.node.follow_promotion(old, new)
     message, master = f"{new} has replaced {old} as the master", call.node.topology.instances.get(new)
     if master is not None and master.read_only:
-        message += (
-            f"; warning: {new} is read-only; to enable writes, run `orchestray -c set-writeable -i {new}`"
-        )
+        message += f"; warning: {new} is read-only; to enable writes, run {Command('set-writeable', new)}"
     return call.ok(message, key_to_wire(new))
 
 
@@ -311,7 +309,7 @@ async def enable_recoveries(call: ToCall, hint: str) -> Response:
     if not was_off and (former := await _paused_former_cluster(call, cluster.master_key)):
         raise RefusedError(
             f"{cluster.master_key} has left cluster {former.name}, whose recoveries are still disabled: "
-            f"enable them with `orchestray -c enable-recoveries -i {former.master_key}`"
+            f"enable them with {Command('enable-recoveries', former.master_key)}"
         )
     text = "Enabled recoveries" if was_off else "Recoveries were already enabled"
     return call.ok(f"{text} for cluster {cluster.name}", cluster.name)

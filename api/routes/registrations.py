@@ -18,6 +18,7 @@ from api.wire.codecs import key_to_wire
 from api.wire.json_types import CandidateDatabaseInstance, HostAttributes, Key, Maintenance
 from api.wire.registrations import attribute_to_wire, candidate_to_wire, maintenance_to_wire
 from services.host.times import utc_now
+from services.model.advice import Command
 from services.model.keys import InstanceKey
 from services.monitoring.current_registrations import detected_rules
 from services.mysql.protocol.server_identity import why_not_same_server
@@ -194,7 +195,7 @@ async def register_unresolve(call: ToCall, host: str, port: str, virtual_name: s
     if warning:
         message += (
             f"; warning: {warning}. Replicas will not use this name until it points to the server; "
-            f"to remove it: orchestray -c deregister-hostname-unresolve -i {key}"
+            f"to remove it: {Command('deregister-hostname-unresolve', key).line}"
         )
     return call.ok(message, key_to_wire(key))
 

@@ -81,7 +81,7 @@ def record_to_wire(view: RecordView, names: ShortNames) -> RecordedCluster:
             for difference in view.differences
         ],
         "Objections": [
-            {"Condition": objection.condition.value, "Message": objection.text, "Fix": objection.fix}
+            {"Condition": objection.kind.value, "Message": objection.cause, "Fix": objection.fix}
             for objection in view.objections
         ],
     }

@@ -225,7 +225,7 @@ def summary(outlook: Outlook) -> str:
     if prevented_by:
         more = f" (and {len(prevented_by) - 1} more)" if len(prevented_by) > 1 else ""
         could = f"; {outlook.successor} could take over" if has_successor else ""
-        return f"no recovery: {prevented_by[0].text}{more}{could}"
+        return f"no recovery: {prevented_by[0].cause}{more}{could}"
     if isinstance(decided, Refusal):
         return f"no replica would take over: {decided.reason}"
     warning = f"; but {decided.warning}" if isinstance(decided, FailoverPlan) and decided.warning else ""
@@ -277,8 +277,8 @@ def _hindrance_to_wire(hindrance: Obstacle) -> RecoveryHindrance:
     until = hindrance.until
     return {
         "Effect": hindrance.effect.value,
-        "Kind": hindrance.why.kind,
-        "Message": hindrance.why.text,
+        "Kind": hindrance.why.kind.value,
+        "Message": hindrance.why.cause,
         "Fix": hindrance.why.fix,
         "EndsAt": until,
         "SecondsLeft": max(0, int(seconds_until(until))) if until else 0,

@@ -179,10 +179,6 @@ _ROWS = (
               Command("start-replica")),
     ),
     (
-        _Code.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER, _SERVER,
-        "A direct replica cannot connect to the master.", "Check the network and the replication account.",
-    ),
-    (
         _Code.BINLOG_SERVER_FAILING_TO_CONNECT_TO_MASTER, _SERVER,
         "A binlog server cannot connect to its master.",
         "Repair it by hand: orchestray does not change binlog servers.",
@@ -382,11 +378,6 @@ _ROWS = (
         "If it is not corrected automatically, enable recoveries.",
     ),
     (
-        _Code.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS, _ADVICE,
-        "The master has too few semi-sync replicas, so commits may be waiting.",
-        "None: it ends, or becomes `LockedSemiSyncMaster`.",
-    ),
-    (
         _Code.SEMI_SYNC_NOT_LOSSLESS, _ADVICE,
         "Semi-sync is in use, but its settings let a failover lose acknowledged writes.",
         "Change the setting that the finding names, or set a `DurabilityPolicy`.",
@@ -424,14 +415,24 @@ _ROWS = (
 )  # fmt: skip
 
 CATALOG: Mapping[AnalysisCode, Row] = {row[0]: Row(*row[1:]) for row in _ROWS}
-"""Every code but ``NoProblem``, in the order in which findings are shown: causes before their effects."""
+"""The codes of findings, in the order in which they are shown: causes before their effects."""
+POLL_TRIGGERS: Mapping[AnalysisCode, Row] = {
+    _Code.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER: Row(
+        _SERVER, "A direct replica cannot connect to the master.", ""
+    ),
+    _Code.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS: Row(
+        _ADVICE, "The master has too few semi-sync replicas, so commits may be waiting.", ""
+    ),
+}
+"""The codes of orchestrator that only ask for another poll. They are no findings, and have no remedy."""
 
 
 def severity_of(codes: Iterable[AnalysisCode]) -> Severity:
     """Return the severity of an entry of ``/api/replication-analysis`` that has these codes."""
     worst = Severity.INFO
     for code in codes:
-        severity = CATALOG[code].consequence.severity if code in CATALOG else Severity.INFO
+        row = CATALOG.get(code) or POLL_TRIGGERS.get(code)
+        severity = row.consequence.severity if row else Severity.INFO
         is_failure = severity is Severity.WARNING and not code.endswith("StructureWarning")
         worst = max(worst, Severity.ERROR if is_failure else severity)
     return worst

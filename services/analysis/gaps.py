@@ -43,6 +43,13 @@ from services.model.topology.tree import Cluster, Topology
 from services.planning.fitness import closed_advice
 
 _Code = AnalysisCode
+LISTED_ONLY = (
+    _Code.WRITABLE_REPLICA,
+    _Code.NO_WRITEABLE_MASTER,
+    _Code.GROUP_QUORUM_LOST,
+    _Code.GROUP_MEMBER_OFFLINE,
+)
+"""The API lists these under narrower conditions than their rules, which need the whole cluster."""
 
 
 def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -> list[Finding]:

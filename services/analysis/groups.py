@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from services.analysis.codes import AnalysisCode, RecoveryKind
 from services.analysis.facts import Facts
+from services.analysis.finding import Finding, finding_of
 from services.analysis.problems import Problem
 from services.model.advice import NO_ADVICE, Advice
 from services.model.instance import Instance
+from services.model.poll_timeouts import as_last_seen
 from services.model.topology.tree import Topology
 
 _OUT_OF_GROUP = ("OFFLINE", "ERROR")
@@ -49,6 +53,21 @@ def offline_member_warning(member: Instance, topology: Topology) -> Advice:
     return Advice(
         f"{member.key} has left its group ({state}) and serves stale data", f"to bring it back, {fix}"
     )
+
+
+def group_findings(
+    member: Instance, topology: Topology, *, has_majority: bool, is_ignored: bool
+) -> Iterator[Finding]:
+    """Report a member that cannot commit. While a majority can, it is only one server that has failed."""
+    key, state, lost = member.key, member.replication_group_member_state.lower(), lost_quorum_warning(member)
+    if lost and not has_majority:
+        yield finding_of(AnalysisCode.GROUP_QUORUM_LOST, key, lost)
+    is_known = bool(member.replication_group_name) and as_last_seen(member).is_last_check_valid
+    is_offline = is_known and state != "online" and not is_ignored
+    offline = Advice(f"{key} is {state or 'not online'} in its group") if is_offline else NO_ADVICE
+    if advice := (has_majority and lost) or offline_member_warning(member, topology) or offline:
+        label = f"group member, {state}" if is_offline else ""
+        yield finding_of(AnalysisCode.GROUP_MEMBER_OFFLINE, key, advice, label=label)
 
 
 def with_stale_replicas(problem: Problem, facts: Facts, topology: Topology) -> Problem:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from services.analysis.codes import AnalysisCode
 from services.analysis.families import Family
 from services.analysis.finding import Finding, finding_of
-from services.analysis.outages import read_only_advice
+from services.analysis.outages import read_only_advice, read_only_ring_warning
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.semi_sync import regain_acknowledger_fix
 from services.analysis.server_findings import failed_check, unreachable_finding
@@ -24,6 +24,7 @@ from services.model.advice import Advice, Command, Prose, merged
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import UNMANAGED, is_master_in_service, is_unprotected
 from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.model.rejoin_state import rejoin_advice, unfinished_rebuild_advice
 from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.ancestry import was_never_polled
@@ -33,32 +34,30 @@ from services.planning.compatibility import why_settings_incompatible
 _Code = AnalysisCode
 
 
-def writer_findings(
-    family: Family, master: Instance, servers: Sequence[Instance], topology: Topology
+def unreachable_master_finding(master: Instance) -> Finding:
+    label, reason, fix = failed_check(master)
+    advice = Advice(reason, fix if master.last_check_outcome.has_replied or not master.seen_at else "")
+    return finding_of(
+        _Code.UNREACHABLE_MASTER, master.key, advice, detail=master.last_check_error, label=label
+    )
+
+
+def read_only_findings(
+    master: Instance, servers: Sequence[Instance], topology: Topology, outage: Advice
 ) -> Iterator[Finding]:
-    """Yield the findings about the root of a cluster that the table of problems can miss."""
-    key = master.key
-    if family.cluster.is_fragment:
-        yield from _lone_fragment_findings(master, servers)
-    elif not master.is_last_check_valid:
-        label, reason, fix = failed_check(master)
-        advice = Advice(reason, fix if master.last_check_outcome.has_replied or not master.seen_at else "")
-        yield finding_of(_Code.UNREACHABLE_MASTER, key, advice, detail=master.last_check_error, label=label)
-    elif master.read_only:
-        has_writer = any(server.is_last_check_valid and not server.read_only for server in servers)
-        if len(servers) > 1 and not has_writer and not master.is_standby:
-            yield finding_of(_Code.NO_WRITEABLE_MASTER, key, read_only_advice(master, topology))
-    else:
-        yield from semi_sync_findings(master, topology)
+    """Report a read-only master. ``outage`` is the advice of its entry, if that lists it as one."""
+    advice = read_only_ring_warning(master, topology) or outage
+    has_writer = any(server.is_last_check_valid and not server.read_only for server in servers)
+    if advice or (len(servers) > 1 and not has_writer and not master.is_standby):
+        yield finding_of(_Code.NO_WRITEABLE_MASTER, master.key, advice or read_only_advice(master, topology))
 
 
-def semi_sync_findings(master: Instance, topology: Topology) -> Iterator[Finding]:
-    """Report a writable master whose commits wait for semi-sync, or have stopped waiting for it."""
+def semi_sync_findings(master: Instance, topology: Topology, *, lacks_replicas: bool) -> Iterator[Finding]:
+    """Report a writable master whose commits wait although it has its replicas, or have stopped waiting."""
     key = master.key
     if is_waiting_for_ack(master.commit_wait):
-        yield finding_of(
-            _Code.COMMITS_BLOCKED, key, Advice(f"the commits of {key} wait for a semi-sync replica")
-        )
+        waits = Advice(f"the commits of {key} wait for a semi-sync replica")
+        yield from () if lacks_replicas else [finding_of(_Code.COMMITS_BLOCKED, key, waits)]
     elif _has_fallen_back(master) and topology.replicas_of(key):
         yield fallback_finding(master, topology.replicas_of(key))
 
@@ -76,7 +75,7 @@ def fallback_finding(master: Instance, replicas: Sequence[Instance]) -> Finding:
 def fragment_advice(root: Instance, fragment: Cluster, topology: Topology, policy: AnalysisPolicy) -> Advice:
     if (master := master_of(root, topology)) is not None:
         return _root_finding(root, master, topology, policy, is_old_master=True).advice
-    return merged(found.advice for found in _lone_fragment_findings(root, topology.instances_of(fragment)))
+    return merged(found.advice for found in lone_fragment_findings(root, topology.instances_of(fragment)))
 
 
 def _has_fallen_back(master: Instance) -> bool:
@@ -85,7 +84,7 @@ def _has_fallen_back(master: Instance) -> bool:
     )
 
 
-def _lone_fragment_findings(root: Instance, servers: Sequence[Instance]) -> Iterator[Finding]:
+def lone_fragment_findings(root: Instance, servers: Sequence[Instance]) -> Iterator[Finding]:
     """Report a cluster whose recorded master follows a deposed master, as after a failback by hand."""
     if any(server.is_last_check_valid and not server.read_only for server in servers):
         return
@@ -112,19 +111,26 @@ def _lone_fragment_findings(root: Instance, servers: Sequence[Instance]) -> Iter
 
 
 def detached_findings(
-    family: Family, master: Instance, topology: Topology, policy: AnalysisPolicy
+    family: Family,
+    master: Instance,
+    topology: Topology,
+    policy: AnalysisPolicy,
+    lost: Mapping[InstanceKey, Finding],
 ) -> Iterator[Finding]:
-    """Yield a finding for each server outside the master's tree."""
+    """Report each server outside the master's tree. ``lost`` has those that their own entry calls lost."""
     for tree in family.detached:
         for server in topology.instances_of(tree):
+            found = None
             if server.downtime_reason == REBUILDING:
-                yield _unfinished_rebuild_finding(server, master, topology)
+                found = _unfinished_rebuild_finding(server, master, topology)
             elif server.key == tree.master_key:
-                yield _root_finding(server, master, topology, policy, is_old_master=tree.is_fragment)
+                found = _root_finding(server, master, topology, policy, is_old_master=tree.is_fragment)
             elif server.is_last_check_valid:
                 text = f"{server.key} replicates from {server.master_key}, which is not the master"
                 remedy = rejoin_or_rebuild(server, master, topology)
-                yield finding_of(_Code.LOST_REPLICA, server.key, remedy.after(text), label="left behind")
+                found = finding_of(_Code.LOST_REPLICA, server.key, remedy.after(text), label="left behind")
+            is_lost = found is not None and found.code is _Code.LOST_REPLICA
+            yield from filter(None, (found, None if is_lost else lost.get(server.key)))
 
 
 def _unfinished_rebuild_finding(server: Instance, master: Instance, topology: Topology) -> Finding:

@@ -2,74 +2,51 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
-
 from services.analysis import ReplicationAnalysis
 from services.model.advice import Advice, Command, Prose
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import LOST_IN_RECOVERY, Cluster
 
-
-@dataclass(frozen=True, slots=True)
-class NoRecoveryReason:
-    """A reason for not recovering, with its ``fix``. ``kind`` distinguishes reasons with the same text."""
-
-    kind: str
-    text: str
-    fix: str = ""
-    is_news: bool = True
-    """Whether to log an event. It is False for reasons that are transient or were already logged."""
-
-    def __str__(self) -> str:
-        return f"{self.text}: {self.fix}" if self.fix else self.text
-
-    def for_finding(self) -> Advice:
-        return Advice(self.text, self.fix, kind=self.kind)
-
-
-DISABLED = NoRecoveryReason(
-    "disabled",
+DISABLED = Advice(
     "recoveries are globally disabled",
     Prose("enable them with ", Command("enable-global-recoveries")),
+    kind=AdviceKind.DISABLED,
 )
-OBSERVING = NoRecoveryReason(
-    "observe", "ObserveOnly is set", "remove it and restart the node to allow changes"
+OBSERVING = Advice(
+    "ObserveOnly is set", "remove it and restart the node to allow changes", kind=AdviceKind.OBSERVE
 )
-NOT_READ = NoRecoveryReason("disabled", "the global recovery switch has not been read yet", is_news=False)
+NOT_READ = Advice("the global recovery switch has not been read yet", is_news=False, kind=AdviceKind.DISABLED)
 
 
-def observe_only_reason(what: str) -> NoRecoveryReason:
+def observe_only_reason(what: str) -> Advice:
     """Return the reason for an action that ObserveOnly prevents. ``what`` is a verb phrase."""
-    return NoRecoveryReason(OBSERVING.kind, f"{OBSERVING.text}; otherwise this node would now {what}")
+    return Advice(f"{OBSERVING.cause}; otherwise this node would now {what}", kind=OBSERVING.kind)
 
 
-def recoveries_disabled_reason(off: RecoveriesDisabled, cluster: Cluster) -> NoRecoveryReason:
+def recoveries_disabled_reason(off: RecoveriesDisabled, cluster: Cluster) -> Advice:
     if not off.cluster_id:
-        return replace(DISABLED, text=f"{DISABLED.text}{off.details}")
+        return Advice(f"{DISABLED.cause}{off.details}", DISABLED.fix, kind=DISABLED.kind)
     name = cluster.alias or cluster.name
-    return NoRecoveryReason(
-        "disabled",
+    return Advice(
         f"recoveries of cluster {name} are disabled{off.details}",
         Prose("enable them with ", Command("enable-recoveries", options=f"-a {name}")),
+        kind=AdviceKind.DISABLED,
     )
 
 
-def filter_mismatch_reason(
-    cluster: Cluster, filters: str = "RecoverMasterClusterFilters"
-) -> NoRecoveryReason:
+def filter_mismatch_reason(cluster: Cluster, filters: str = "RecoverMasterClusterFilters") -> Advice:
     alias = f" (alias {cluster.alias})" if cluster.alias != cluster.name else ""
-    return NoRecoveryReason(
-        "filter",
+    return Advice(
         f"{filters} does not match cluster {cluster.name}{alias}",
         'add a matching entry ("*" matches all clusters) and reload the configuration',
+        kind=AdviceKind.FILTER,
     )
 
 
-def downtimed(
-    finding: ReplicationAnalysis, failed: Instance | None, cluster: Cluster
-) -> NoRecoveryReason | None:
+def downtimed(finding: ReplicationAnalysis, failed: Instance | None, cluster: Cluster) -> Advice | None:
     """Return the reason if a downtime prevents the recovery, otherwise None.
 
     A downtime that a recovery set on a lost server is ignored once that server is its cluster's master again.
@@ -79,10 +56,10 @@ def downtimed(
         return None
     key = finding.analyzed_instance_key
     if failed is None or not failed.is_downtimed:
-        return NoRecoveryReason(
-            "downtime",
+        return Advice(
             "all its replicas are downtimed",
             Prose("end one of the downtimes, or run ", Command("recover", key)),
+            kind=AdviceKind.DOWNTIME,
         )
     is_master = cluster.id and cluster.master_key == key and not cluster.is_fragment
     if failed.downtime_reason == LOST_IN_RECOVERY and is_master:
@@ -90,14 +67,14 @@ def downtimed(
     until = f" until {failed.downtime_end_timestamp}" if failed.downtime_end_timestamp else ""
     by = f" by {failed.downtime_owner}" if failed.downtime_owner else ""
     reason = f" ({failed.downtime_reason})" if failed.downtime_reason else ""
-    return NoRecoveryReason(
-        "downtime",
+    return Advice(
         f"it is downtimed{until}{by}{reason}",
         Prose("end it with ", Command("end-downtime", key)),
+        kind=AdviceKind.DOWNTIME,
     )
 
 
-def blocked_by(blocking: Recovery, cluster: Cluster) -> NoRecoveryReason:
+def blocked_by(blocking: Recovery, cluster: Cluster) -> Advice:
     """Return the reason for a block by an earlier recovery, using the cluster's current name."""
     entry, name = blocking.analysis_entry, cluster.alias or cluster.name
     if blocking.recovery_type == NOT_MASTER_RECOVERY:
@@ -106,9 +83,9 @@ def blocked_by(blocking: Recovery, cluster: Cluster) -> NoRecoveryReason:
     else:
         earlier = f"cluster {name} failed over from {entry.analyzed_instance_key} to {blocking.successor_key}"
         blocked = "automatic recovery"
-    return NoRecoveryReason(
-        "blocked",
+    return Advice(
         f"{earlier} at {blocking.recovery_end_timestamp}, and {blocked} is blocked until "
         f"{blocking.blocked_until} (RecoveryPeriodBlockSeconds)",
         Prose("unblock it now with ", Command("ack-cluster-recoveries", options=f"-a {name} -r REASON")),
+        kind=AdviceKind.BLOCKED,
     )

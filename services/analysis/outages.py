@@ -86,7 +86,7 @@ def read_only_advice(master: Instance, topology: Topology) -> Advice:
             "use set-writeable only to start a separate cluster",
         )
     if not (gate := check_write_gate(WriteReason.REQUEST, master, topology)).is_granted:
-        return Advice(f"{master.key} stays read-only: {gate.objections[0].text}", gate.objections[0].fix)
+        return Advice(f"{master.key} stays read-only: {gate.objections[0].cause}", gate.objections[0].fix)
     if is_pending_writable(master):
         why = "is waiting for a replica" if master.durability.is_held else "started read-only"
         return Advice(f"{master.key} {why}", "DurabilityPolicy makes it writable once that is safe")

@@ -4,32 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from services.analysis.codes import AnalysisCode
 from services.analysis.finding import Finding, finding_of
 from services.model.advice import Advice
+from services.model.advice_kinds import NODE_FAULTS, AdviceKind
 from services.model.filters import filter_removal_advice
 from services.model.instance import Instance
-from services.model.node_fault import LOGIN, NO_LEADER, STORE
 from services.model.rejoin_state import unsent_transactions
 from services.planning.failover.survival import OutagePrediction, Outcome
 from services.planning.plan import FailoverPlan, Refusal
 
-_CHOSEN = frozenset({"filter", "ignored", "observe", "downtime"})
+_Kind = AdviceKind
+_CHOSEN = frozenset({_Kind.FILTER, _Kind.IGNORED, _Kind.OBSERVE, _Kind.DOWNTIME})
 """The kinds of holdup that an operator has configured."""
 _REPORTED_ELSEWHERE = frozenset(
-    {"replicas", "unknown", "fragment", "kind", "evidence", LOGIN, STORE, NO_LEADER}
+    {_Kind.REPLICAS, _Kind.UNKNOWN, _Kind.FRAGMENT, _Kind.ONLY_REPORTED, _Kind.EVIDENCE, *NODE_FAULTS}
 )
-
-
-class Holdup(NamedTuple):
-    """A reason why no automatic failover would start. A pause with an end is planned work."""
-
-    kind: str
-    text: str
-    fix: str = ""
-    is_planned: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +29,10 @@ class Prospect:
 
     decided: FailoverPlan | Refusal | None = None
     outage: OutagePrediction | None = None
-    holdups: tuple[Holdup, ...] = ()
+    holdups: tuple[Advice, ...] = ()
+    """The reasons why no automatic failover would start."""
+    is_paused: bool = False
+    """Whether one of them is a pause with an end, which is planned work."""
     is_review: bool = False
     """Whether to report the operator's choices too, as ``orchestray check`` does."""
 
@@ -64,7 +58,7 @@ def successor_findings(
             text = Advice(f"if {key} died, its group would have no majority", "start or add a member")
             yield finding_of(AnalysisCode.NO_SUCCESSOR, key, text)
         return
-    is_unwanted = any(holdup.kind in ("filter", "ignored") for holdup in prospect.holdups)
+    is_unwanted = any(holdup.kind in (_Kind.FILTER, _Kind.IGNORED) for holdup in prospect.holdups)
     if decided is None or outage is None or outage.outcome is not Outcome.NEEDS_HUMAN or is_unwanted:
         return
     replicas = [peer for peer in servers if peer.key != key]
@@ -106,8 +100,8 @@ def _works(replica: Instance) -> bool:
 def held_back_findings(master: Instance, prospect: Prospect) -> Iterator[Finding]:
     """Yield a finding if no automatic failover would start, unless the operator has chosen that."""
     holdups = [holdup for holdup in prospect.holdups if holdup.kind not in _REPORTED_ELSEWHERE]
-    is_chosen = any(holdup.kind in _CHOSEN or holdup.is_planned for holdup in holdups)
+    is_chosen = prospect.is_paused or any(holdup.kind in _CHOSEN for holdup in holdups)
     if not holdups or is_chosen or prospect.decided is None or master.is_group_member:
         return
-    text = Advice(f"if {master.key} died, no failover would start: {holdups[0].text}", holdups[0].fix)
+    text = Advice(f"if {master.key} died, no failover would start: {holdups[0].cause}", holdups[0].fix)
     yield finding_of(AnalysisCode.FAILOVER_HELD_BACK, master.key, text)

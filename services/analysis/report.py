@@ -11,7 +11,7 @@ from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
 from services.analysis.evidence import evaluate_evidence, format_obstacle
 from services.analysis.facts import Facts, collect_facts
 from services.analysis.finding import Finding, finding_of
-from services.analysis.gaps import collect_warnings
+from services.analysis.gaps import LISTED_ONLY, collect_warnings
 from services.analysis.groups import with_stale_replicas
 from services.analysis.living_masters import refine_problem
 from services.analysis.master_findings import fallback_finding, fragment_advice
@@ -274,8 +274,6 @@ def _build_finding(
     is_calm = problem is NO_PROBLEM and not remedy
     texts = [finding.advice for finding in (findings if is_calm else gaps)]
     texts += _related_advice(structure if is_calm else [problem.code], facts, topology, policy)
-    if AnalysisCode.NO_WRITEABLE_MASTER in structure and facts.is_valid and remedy:
-        findings.append(finding_of(AnalysisCode.NO_WRITEABLE_MASTER, instance.key, remedy))
     return ReplicationAnalysis(
         analyzed_instance_key=instance.key,
         analyzed_instance_master_key=instance.master_key,
@@ -337,7 +335,7 @@ def _build_finding(
             *problem.facts,
             *filter(None, dict.fromkeys((*texts, remedy))),
         ),
-        findings=tuple(findings),
+        findings=tuple(finding for finding in findings if finding.code not in LISTED_ONLY),
         obstacles=assessed.obstacles,
         severity=_severity(instance, (problem.code, *structure), details, topology),
         emergency=problem.emergency,

@@ -84,22 +84,17 @@ def unreachable_finding(server: Instance) -> Finding:
 
 
 def replication_findings(server: Instance, topology: Topology, policy: AnalysisPolicy) -> Iterator[Finding]:
-    """Yield the findings about the threads, the lag and the group state of a reachable server."""
+    """Yield the findings about the threads and the lag of a reachable server."""
     key = server.key
-    if server.is_replica or (server.source_channels and server.leftover_source == NO_KEY):
-        for channel in server.source_channels if server.has_several_sources else (server,):
-            if found := _thread_finding(server, channel, topology):
-                yield found
-    if server.replication_group_name and (state := server.replication_group_member_state) != "ONLINE":
-        text = Advice(f"{key} is {state.lower() or 'not online'} in its group")
-        yield finding_of(_Code.GROUP_MEMBER_OFFLINE, key, text, label=f"group member, {state.lower()}")
-    if (silent := server.unreceived_seconds) > policy.reasonable_replication_lag_seconds:
-        reason = f"{key} has received nothing for {silent} s, although {server.master_key} has written since"
-        check = Prose(
-            "check the network and the firewall between them, and relay_log_space_limit; then run ",
-            Command("restart-replica", key),
-        )
-        yield Finding(_Code.REPLICA_FAILED, key, reason, check, label="receives nothing")
+    threads = list(_thread_findings(server, topology, policy))
+    # A server whose polls wait for the disk has that as its failure.
+    codes = (
+        (_Code.REPLICA_STOPPED,)
+        if server.last_check_awaits_disk
+        else (_Code.REPLICA_FAILED, _Code.REPLICA_STOPPED)
+    )
+    for code in codes:
+        yield from [finding for finding in threads if finding.code is code][:1]
     if (lag := server.effective_lag or 0) > policy.reasonable_replication_lag_seconds:
         beyond = ", beyond its configured delay" if server.sql_delay_seconds else ""
         fix = "look for a long transaction, a lock (SHOW PROCESSLIST) or a slow disk there"
@@ -113,6 +108,22 @@ def replication_findings(server: Instance, topology: Topology, policy: AnalysisP
         yield Finding(_Code.RETIRED_REPLICA, key, reason, fix, label="retired, but replicates")
     if text := writable_replica_warning(server, topology):
         yield finding_of(_Code.WRITABLE_REPLICA, key, text, label="writable replica")
+
+
+def _thread_findings(server: Instance, topology: Topology, policy: AnalysisPolicy) -> Iterator[Finding]:
+    """Yield the trouble of each channel. A server is reported for the first of each kind."""
+    key = server.key
+    if server.is_replica or (server.source_channels and server.leftover_source == NO_KEY):
+        for channel in server.source_channels if server.has_several_sources else (server,):
+            if found := _thread_finding(server, channel, topology):
+                yield found
+    if (silent := server.unreceived_seconds) > policy.reasonable_replication_lag_seconds:
+        reason = f"{key} has received nothing for {silent} s, although {server.master_key} has written since"
+        check = Prose(
+            "check the network and the firewall between them, and relay_log_space_limit; then run ",
+            Command("restart-replica", key),
+        )
+        yield Finding(_Code.REPLICA_FAILED, key, reason, check, label="receives nothing")
 
 
 def writable_replica_warning(instance: Instance, topology: Topology) -> Advice:
@@ -222,7 +233,7 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
             "a dump, so its data differs and its next reconnect will fail"
         )
         yield Finding(_Code.REPLICA_DIFFERS, key, reason, rebuild_advice(server), label="lacks transactions")
-    if server.has_skipped_transaction:
+    elif server.has_skipped_transaction:
         untag = Command("untag", key, f"--tag {SKIPPED_TRANSACTION}")
         fix = Prose("once you have compared the data and removed any difference, run ", untag)
         if master is None or master.key != key:

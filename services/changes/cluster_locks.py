@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import TRANSITIONS, ClusterStates, Hold, State
 from services.changes.errors import ClusterLockedError
 from services.host.times import utc_now
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import NO_KEY, InstanceKey
 
 
@@ -87,13 +88,13 @@ class ClusterLocks:
         lock = self._locks.get(cluster_id)
         return lock if lock is not None and lock.yields_to_failover else None
 
-    def preempt(self, cluster_id: str, failed: InstanceKey) -> NoRecoveryReason | None:
+    def preempt(self, cluster_id: str, failed: InstanceKey) -> Advice | None:
         """Ask the lock holder to stop for a failover. Return why the failover must wait, or None."""
         lock = self.preemptible_lock(cluster_id)
         if lock is None:
             return None
         lock.failed_master = failed
-        return NoRecoveryReason("held", str(lock))
+        return Advice(str(lock), kind=AdviceKind.HELD)
 
     def _why_locked(self, cluster_id: str) -> str:
         if lock := self.preemptible_lock(cluster_id):

@@ -21,6 +21,7 @@ from contextlib import suppress
 
 from services.changes.steps.blocked_replicas import waiting_stops
 from services.changes.steps.client_sessions import kill_sessions, list_clients
+from services.model.advice import Command
 from services.model.gtid_text import format_gtids
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
@@ -161,7 +162,7 @@ class CommitLock:
         return (
             f"{self.key} committed transactions after the switch, which the new master "
             f"may lack: {format_gtids(own)}; {self._suspects()}; route the clients to the new master, "
-            f"save the writes that you need, and run `orchestray -c rebuild -i {self.key} --confirm`"
+            f"save the writes that you need, and run {Command('rebuild', self.key, '--confirm')}"
         )
 
     async def _read_state(self) -> Row:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from services.analysis.no_recovery_reasons import NoRecoveryReason
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 
 
 class ChangeRefusedError(Exception):
@@ -12,12 +13,11 @@ class ChangeRefusedError(Exception):
     ``retry_within`` is the maximum backoff in seconds.
     """
 
-    def __init__(
-        self, text: str, why: NoRecoveryReason | None = None, *, retry_within: float | None = None
-    ) -> None:
+    def __init__(self, text: str, why: Advice | None = None, *, retry_within: float | None = None) -> None:
         super().__init__(text)
         self.why = why
         self.retry_within = retry_within
+        self.kind = text.kind if isinstance(text, Advice) else AdviceKind.NONE
 
 
 class ClusterLockedError(ChangeRefusedError):

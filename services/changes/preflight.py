@@ -22,6 +22,7 @@ from services.changes.steps.replication_account import NO_ACCOUNT
 from services.changes.steps.standby_checks import compare_with_sources
 from services.changes.steps.takeover_checks import predict_takeover
 from services.model.abilities import Ability
+from services.model.advice import Command
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.rejoin_state import has_unreadable_relay_log
@@ -105,7 +106,7 @@ def _failed_applier_notes(server: Instance) -> list[str]:
         return []
     fix = "its cause is fixed"
     if has_unreadable_relay_log(server):
-        fix = f"`orchestray -c rejoin -i {server.key}` has replaced the relay log"
+        fix = f"{Command('rejoin', server.key)} has replaced the relay log"
     return [f"the SQL thread of {server.key} stops again with error {server.last_sql_errno}, unless {fix}"]
 
 

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from services.analysis.no_recovery_reasons import OBSERVING, NoRecoveryReason, blocked_by
+from services.analysis.no_recovery_reasons import OBSERVING, blocked_by
 from services.analysis.outdated_polls import evidence_for
 from services.changes.change import Change, ChangeObserver, ChangeRun, Conclusion, Registration, Resume
 from services.changes.client_traffic import Clients
@@ -46,6 +46,8 @@ from services.config import EffectiveSettings, Settings, settings_for
 from services.host.tasks import TaskSet
 from services.host.times import seconds_until, utc_now
 from services.integrations.publish.hook_context import HookContext
+from services.model.advice import Advice, Command
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalPhase, Recovery
 from services.mysql.session import LeaderLease, LeaseEndedError
@@ -246,13 +248,14 @@ class ChangeRunner:
             why = blocked_by(error.blocking, change.view.cluster)
             within = seconds_until(error.blocking.blocked_until)
         except ClusterBusyError as error:
-            why, within = NoRecoveryReason("busy", str(error)), math.inf
+            why, within = Advice(str(error), kind=AdviceKind.BUSY), math.inf
         except StoreTimeoutError as error:
-            why = NoRecoveryReason(
-                "store", f"the store did not respond, so the {noun} may have been started: {error}"
+            why = Advice(
+                f"the store did not respond, so the {noun} may have been started: {error}",
+                kind=AdviceKind.STORE,
             )
         except StoreError as error:
-            why = NoRecoveryReason("store", f"the {noun} was not started: {error}")
+            why = Advice(f"the {noun} was not started: {error}", kind=AdviceKind.STORE)
         raise ChangeRefusedError(str(why), why, retry_within=within)
 
     @asynccontextmanager
@@ -310,9 +313,8 @@ class ChangeRunner:
             return
         names = ", ".join(kind.value for kind in change.hooks_before if run.hooks.runs_any([kind]))
         began, was_cancellable, run.is_cancellable = time.monotonic(), run.is_cancellable, True
-        with run.env.waits.waiting_for(
-            f"{names}; `orchestray -c cancel-operation --uid {run.recovery.uid}` cancels them"
-        ):
+        cancel = Command("cancel-operation", options=f"--uid {run.recovery.uid}")
+        with run.env.waits.waiting_for(f"{names}; {cancel} cancels them"):
             veto = await run.hooks.run_before(change.hooks_before, change.successor, run.lock.stop_reason)
         run.is_cancellable = was_cancellable
         if veto:

@@ -16,12 +16,11 @@ from services.cluster_record.lost_data import (
     transactions_on,
 )
 from services.cluster_record.objections import (
-    Condition,
-    Objection,
     WriteReason,
     override_command,
 )
-from services.model.advice import Command, Prose
+from services.model.advice import Advice, Command, Prose
+from services.model.advice_kinds import AdviceKind
 from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by, exclude_originated_on
 from services.model.instance import CheckOutcome, Instance, ThreadState
@@ -33,7 +32,7 @@ from services.model.transactions import TransactionSet
 
 def check_members(
     reason: WriteReason, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
-) -> Iterator[Objection]:
+) -> Iterator[Advice]:
     """Detect a recorded member that accepts, or has accepted, writes in place of the master."""
     members = [
         (member, known[member.key])
@@ -43,7 +42,7 @@ def check_members(
     for member, other in sorted(members, key=lambda pair: pair[1].read_only):  # a refusal names the first
         if other.last_check_outcome is CheckOutcome.UNKNOWN and not other.is_last_check_valid:
             if not reason.is_promotion:
-                yield Objection(Condition.EXCLUSIVITY, f"{other.key} has not been polled yet")
+                yield Advice(f"{other.key} has not been polled yet", kind=AdviceKind.EXCLUSIVITY)
             continue
         root, objection = _root_of(other, master, known), None
         if root is None and other.key != server.key:
@@ -58,7 +57,7 @@ def check_members(
 
 def check_other_clusters(
     server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
-) -> Iterator[Objection]:
+) -> Iterator[Advice]:
     """Detect a successor that a restore or a stranger has separated from a cluster with a writable master."""
     for other in known.values():
         if other.cluster_name != master.cluster_name and (role := role_elsewhere(server, master, other)):
@@ -66,8 +65,10 @@ def check_other_clusters(
             state = "is the master" if other.read_only else "accepts writes"
             text = f"{server.key} is a {what} of the cluster in which {other.key} {state}"
             command = override_command(WriteReason.FAILOVER, master)
-            yield Objection(
-                Condition.EXCLUSIVITY, text, Prose("if it belongs to another cluster now, run ", command)
+            yield Advice(
+                text,
+                Prose("if it belongs to another cluster now, run ", command),
+                kind=AdviceKind.EXCLUSIVITY,
             )
 
 
@@ -93,7 +94,7 @@ def _feeder_of(member: Instance, known: Mapping[InstanceKey, Instance]) -> Insta
 
 def _check_writable_replica(
     reason: WriteReason, member: Member, replica: Instance, master: Instance
-) -> Objection | None:
+) -> Advice | None:
     """Detect a replica that was made writable after the master, without having its channel reset."""
     if replica.read_only or not replica.is_last_check_valid or replica.in_group:
         return None
@@ -104,8 +105,7 @@ def _check_writable_replica(
         is_rival = replica.is_co_master or (was_seen and not member.baseline.is_writable)
     if not is_rival or (reason is WriteReason.ROLLBACK and replica.replication_running):
         return None
-    return Objection(
-        Condition.EXCLUSIVITY,
+    return Advice(
         f"{replica.key} is writable, and may have been promoted by hand",
         Prose(
             "if it was not, run ",
@@ -113,12 +113,13 @@ def _check_writable_replica(
             "; if it was, run ",
             _take_over(replica, master),
         ),
+        kind=AdviceKind.EXCLUSIVITY,
     )
 
 
 def _check_writable_root(
     reason: WriteReason, member: Member, root: Instance, master: Instance
-) -> Objection | None:
+) -> Advice | None:
     """Detect a root outside the master's tree that is writable, or that its own record will make so again."""
     own = root.cluster_record
     will_return = own.master == root.key and own.writes is WriteState.WRITABLE and len(own.members) > 1
@@ -134,8 +135,10 @@ def _check_writable_root(
     else:
         return None
     fixes = [_if_separate(reason, master), _if_promoted(root, master)]
-    return Objection(
-        Condition.EXCLUSIVITY, text, "; ".join(reversed(fixes) if member.baseline.is_writable else fixes)
+    return Advice(
+        text,
+        "; ".join(reversed(fixes) if member.baseline.is_writable else fixes),
+        kind=AdviceKind.EXCLUSIVITY,
     )
 
 
@@ -145,7 +148,7 @@ def _check_new_writes(
     server: Instance,
     master: Instance,
     known: Mapping[InstanceKey, Instance],
-) -> Objection | None:
+) -> Advice | None:
     """Detect transactions beyond a member's baseline, from a server that may have been promoted."""
     holder, record = known[member.key], master.cluster_record
     new = transactions_on(holder, master) - parse_gtids_for(master, master.executed)
@@ -192,7 +195,7 @@ def _new_writes_objection(
     writes: tuple[Instance, TransactionSet],
     root: Instance | None,
     master: Instance,
-) -> Objection:
+) -> Advice:
     author, written = writes
     text = f"{holder.key} has {format_gtids(written)} from {author.key}, which"
     if author.key == holder.key:
@@ -207,8 +210,8 @@ def _new_writes_objection(
     else:
         keep = Prose("if it was, run ", _take_over(author if author.is_last_check_valid else holder, master))
     discard = Prose("to continue without those writes, run ", override_command(reason, master))
-    return Objection(
-        Condition.EXCLUSIVITY, f"{text} may have been promoted by hand", Prose(discard, "; ", keep)
+    return Advice(
+        f"{text} may have been promoted by hand", Prose(discard, "; ", keep), kind=AdviceKind.EXCLUSIVITY
     )
 
 

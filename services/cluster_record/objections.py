@@ -1,8 +1,7 @@
-"""The reasons for making a server writable, and the objections that the write gate can raise."""
+"""The reasons for making a server writable, and the command that overrides the write gate."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from enum import Enum, auto
 
 from services.model.advice import Command
@@ -21,23 +20,6 @@ class WriteReason(Enum):
     @property
     def is_promotion(self) -> bool:
         return self in (WriteReason.FAILOVER, WriteReason.TAKEOVER)
-
-
-class Condition(str, Enum):
-    ROLE = "role"
-    IDENTITY = "identity and data"
-    EXCLUSIVITY = "exclusivity"
-    NO_GROUP = "no group"
-
-
-@dataclass(frozen=True, slots=True)
-class Objection:
-    condition: Condition
-    text: str
-    fix: str = ""
-
-    def __str__(self) -> str:
-        return "; ".join(filter(None, (self.text, self.fix)))
 
 
 def override_command(reason: WriteReason, master: Instance) -> Command:

@@ -12,6 +12,7 @@ from services.cluster_record.lost_data import (
     shares_history,
     transactions_on,
 )
+from services.model.advice import Command
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import (
@@ -63,7 +64,7 @@ def why_cannot_follow_promotion(old: Instance, new: Instance, topology: Topology
         (is_group, f"{old.key} is a member of a group, which chooses its own writer"),
         (
             old.is_last_check_valid and not old.read_only,
-            f"{old.key} is writable: first run `orchestray -c set-read-only -i {old.key}`",
+            f"{old.key} is writable: first run {Command('set-read-only', old.key)}",
         ),
         (not new.is_last_check_valid, f"{new.key} is unreachable"),
         (

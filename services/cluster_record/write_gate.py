@@ -21,11 +21,10 @@ from services.cluster_record.lost_data import (
     transactions_on,
 )
 from services.cluster_record.objections import (
-    Condition,
-    Objection,
     WriteReason,
 )
-from services.model.advice import Command, Prose, joined
+from services.model.advice import Advice, Command, Prose, joined
+from services.model.advice_kinds import AdviceKind
 from services.model.gtid_text import format_gtids
 from services.model.holdings import exclude_originated_on
 from services.model.instance import Instance
@@ -34,7 +33,7 @@ from services.model.keys import InstanceKey
 from services.model.records.cluster_record import ClusterKind, MemberState, Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
 
-__all__ = ["Condition", "Objection", "WriteDecision", "WriteReason", "group_switch_gate", "write_gate"]
+__all__ = ["WriteDecision", "WriteReason", "group_switch_gate", "write_gate"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +41,7 @@ class WriteDecision:
     """The result of `write_gate`. ``is_overridden`` means that an operator has forced the change."""
 
     server: InstanceKey
-    objections: tuple[Objection, ...]
+    objections: tuple[Advice, ...]
     is_overridden: bool = False
 
     @property
@@ -52,12 +51,12 @@ class WriteDecision:
     @property
     def refusal(self) -> str:
         """Return the first objection and its fix, or "" if the server may be made writable."""
-        return "" if self.is_granted else joined((self.objections[0].text, self.objections[0].fix))
+        return "" if self.is_granted else joined((self.objections[0].cause, self.objections[0].fix))
 
     @property
     def warning(self) -> str:
         """Describe the conditions that an operator has overridden, for the reply, dry run and audit log."""
-        failed = "; ".join(f"{objection.text} ({objection.condition.value})" for objection in self.objections)
+        failed = "; ".join(f"{objection.cause} ({objection.kind.value})" for objection in self.objections)
         return failed and f"making {self.server} writable overrides the write gate: {failed}"
 
 
@@ -106,11 +105,11 @@ def group_switch_gate(member: Instance, primary: Instance) -> WriteDecision:
         ),
     )
     return WriteDecision(
-        member.key, tuple(Objection(Condition.ROLE, text, fix) for fails, text, fix in checks if fails)
+        member.key, tuple(Advice(text, fix, kind=AdviceKind.ROLE) for fails, text, fix in checks if fails)
     )
 
 
-def _check_no_group(reason: WriteReason, server: Instance, master: Instance) -> Iterator[Objection]:
+def _check_no_group(reason: WriteReason, server: Instance, master: Instance) -> Iterator[Advice]:
     record = master.cluster_record
     own = record.member(master.key)
     if master.in_group or master.follows_group_primary or (own is not None and own.role is Role.GROUP_MEMBER):
@@ -121,10 +120,10 @@ def _check_no_group(reason: WriteReason, server: Instance, master: Instance) -> 
         if reason is WriteReason.FAILOVER:
             force = Command("force-master-failover", master.key, "--accept-loss")
             fix += Prose("; only if all members are permanently lost, run ", force)
-        yield Objection(Condition.NO_GROUP, text, fix)
+        yield Advice(text, fix, kind=AdviceKind.NO_GROUP)
     elif server.in_group:
-        yield Objection(
-            Condition.NO_GROUP, f"{server.key} is a member of a {_group_name(server.is_galera_node)}"
+        yield Advice(
+            f"{server.key} is a member of a {_group_name(server.is_galera_node)}", kind=AdviceKind.NO_GROUP
         )
 
 
@@ -132,32 +131,32 @@ def _group_name(is_galera: bool) -> str:
     return "Galera cluster" if is_galera else "replication group"
 
 
-def _check_role(reason: WriteReason, master: Instance) -> Iterator[Objection]:
+def _check_role(reason: WriteReason, master: Instance) -> Iterator[Advice]:
     record, key = master.cluster_record, master.key
     own, fix = record.member(key), Prose("if it should accept writes, run ", Command("set-writeable", key))
     if master.master_key.is_detached:
-        yield Objection(Condition.ROLE, f"{key} is detached from its source, and was left read-only", fix)
+        yield Advice(f"{key} is detached from its source, and was left read-only", fix, kind=AdviceKind.ROLE)
     elif master.is_replica and not master.is_co_master and reason is not WriteReason.ROLLBACK:
-        yield Objection(Condition.ROLE, f"{key} is a replica of {master.master_key}")
+        yield Advice(f"{key} is a replica of {master.master_key}", kind=AdviceKind.ROLE)
     elif master.is_standby and reason not in (WriteReason.STANDBY, WriteReason.ROLLBACK):
         fix = Prose("to end its replication and make it writable, run ", Command("promote-standby", key))
-        yield Objection(Condition.ROLE, f"{key} is the master of a standby cluster", fix)
+        yield Advice(f"{key} is the master of a standby cluster", fix, kind=AdviceKind.ROLE)
     elif own is None:
         if reason not in (WriteReason.REQUEST, WriteReason.ROLLBACK):
-            yield Objection(Condition.ROLE, f"{key} is not the recorded master of a cluster", fix)
+            yield Advice(f"{key} is not the recorded master of a cluster", fix, kind=AdviceKind.ROLE)
     elif own.role is Role.REPLICA and reason is not WriteReason.ROLLBACK:
         text = f"{key} was a replica, and has not been writable since it lost its source"
-        yield Objection(Condition.ROLE, text, Prose("point it to a source again, or, ", fix))
+        yield Advice(text, Prose("point it to a source again, or, ", fix), kind=AdviceKind.ROLE)
     elif (
         reason is WriteReason.RESTARTED
         and record.writes is not WriteState.WRITABLE
         and not master.durability.is_held
     ):
         state = "has never been seen writable" if record.writes is WriteState.NEVER else "was set read-only"
-        yield Objection(Condition.ROLE, f"{key} {state}", fix)
+        yield Advice(f"{key} {state}", fix, kind=AdviceKind.ROLE)
 
 
-def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instance]) -> Iterator[Objection]:
+def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instance]) -> Iterator[Advice]:
     """Detect a recorded master that replicates from ``master`` only because a restore revived a channel."""
     if master.cluster_record.master == master.key:
         return
@@ -165,10 +164,10 @@ def _check_predecessor_role(master: Instance, known: Mapping[InstanceKey, Instan
         if recorded.key != master.key and (loss := describe_data_loss(recorded, ())):
             text = f"the recorded master is {recorded.key}, not {master.key}, and it has lost data: {loss}"
             force = Command("force-master-failover", master.key, "--accept-loss")
-            yield Objection(Condition.ROLE, text, Prose(f"start {master.key}, or run ", force))
+            yield Advice(text, Prose(f"start {master.key}, or run ", force), kind=AdviceKind.ROLE)
 
 
-def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Objection]:
+def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> list[Advice]:
     key, (ahead, all_ahead) = master.key, replicas_with_lost_data(master.cluster_record)
     fix = Prose(
         "to keep its current data, run ",
@@ -189,14 +188,18 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
         else:  # prefer the replica to a detached server, unless that has already been promoted
             newer = [peer for peer in newer if not peer.read_only]
         fix += _follow_promotion_hint(master, newer)
-        return [Objection(Condition.IDENTITY, f"{key} has lost data: {loss}", fix)]
+        return [Advice(f"{key} has lost data: {loss}", fix, kind=AdviceKind.IDENTITY_AND_DATA)]
     if all_ahead:
         fix += _follow_promotion_hint(master, (known[peer.key] for peer in ahead if peer.key in known))
-        return [Objection(Condition.IDENTITY, f"{key} has lost data that {ahead[0].key} still has", fix)]
+        return [
+            Advice(
+                f"{key} has lost data that {ahead[0].key} still has", fix, kind=AdviceKind.IDENTITY_AND_DATA
+            )
+        ]
     if former := _unrelated_predecessors(master, known):
         text = f"{key} has no transaction in common with the former master {former[0].key}, and no replica"
         fix = Prose("if it should accept writes, run ", Command("set-writeable", key))
-        return [Objection(Condition.IDENTITY, text, fix)]
+        return [Advice(text, fix, kind=AdviceKind.IDENTITY_AND_DATA)]
     # Without sync_binlog, a crash can lose commits that only an unreachable replica would reveal.
     if (
         master.sync_binlog == 1
@@ -206,11 +209,11 @@ def _check_identity(master: Instance, known: Mapping[InstanceKey, Instance]) -> 
         return []
     released = {departure.key for departure in master.departures if departure.is_released}
     return [
-        Objection(
-            Condition.IDENTITY,
+        Advice(
             f"{replica} is unreachable, and may have commits that {key} lost in its restart (sync_binlog is "
             "not 1)",
             Prose(f"start or forget {replica}, or run ", Command("set-writeable", key)),
+            kind=AdviceKind.IDENTITY_AND_DATA,
         )
         for replica in master.durability.replicas
         if replica in known and not known[replica].is_last_check_valid and replica not in released
@@ -236,7 +239,7 @@ def _unrelated_predecessors(master: Instance, known: Mapping[InstanceKey, Instan
 
 def _check_data_below(
     reason: WriteReason, root: Instance, known: Mapping[InstanceKey, Instance]
-) -> list[Objection]:
+) -> list[Advice]:
     """Detect a root that lacks its replica's data, although the record does not show that it ever had it."""
     if (
         reason is WriteReason.ROLLBACK
@@ -258,7 +261,7 @@ def _check_data_below(
         if lacking := held - executed:
             text = f"{root.key} lacks {format_gtids(lacking)}, which its replica {replica.key} has"
             fix = Prose("to continue with that data, detach it with ", Command("reset-replica", replica.key))
-            objections.append(Objection(Condition.IDENTITY, text, fix))
+            objections.append(Advice(text, fix, kind=AdviceKind.IDENTITY_AND_DATA))
     return objections[:1]
 
 
@@ -277,7 +280,7 @@ def _follow_promotion_hint(master: Instance, servers_ahead: Iterable[Instance]) 
 
 def _check_exclusivity(
     reason: WriteReason, server: Instance, master: Instance, known: Mapping[InstanceKey, Instance]
-) -> Iterator[Objection]:
+) -> Iterator[Advice]:
     for record in records_of(master, known.values()):
         yield from check_members(reason, server, with_fields(master, {"cluster_record": record}), known)
     if reason is WriteReason.FAILOVER:

@@ -17,6 +17,7 @@ from services.config.filters import endpoint_matches
 from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
 from services.healing.lost_servers import Loss, read_proof
 from services.host.times import seconds_until, utc_now
+from services.model.advice import Command
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance
@@ -141,9 +142,8 @@ class Deletions:
             *(f"its extra transactions are saved in {file}" for file in evidence.files),
         ]
         if not deletion.is_automatic and Condition.COMPLETE_COPY in refused:
-            donor = f" -d {deletion.donor}" if deletion.donor != NO_KEY else ""
-            command = f"orchestray -c rebuild -i {deletion.target}{donor} --confirm --accept-loss"
-            reasons.append(f"to rebuild it anyway, add --accept-loss (?accept-loss=true): `{command}`")
+            command = Command("rebuild", deletion.target, "--confirm --accept-loss", deletion.donor)
+            reasons.append(f"to rebuild it anyway, add --accept-loss (?accept-loss=true): {command}")
         elif evidence.uncloned and Condition.COMPLETE_COPY in refused:
             raise UnclonableError("; ".join(reasons))
         if set(refused) == {Condition.NOT_PAUSED}:

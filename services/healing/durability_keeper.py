@@ -11,7 +11,7 @@ from services.changes.errors import ChangeRefusedError
 from services.changes.failed_reconnects import with_failed_reconnects
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.healing.attempts import Attempts
-from services.model.advice import Advice
+from services.model.advice import Advice, Command
 from services.model.durability_policy import is_excluded_from_automation, is_pending_writable, is_unprotected
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -52,7 +52,7 @@ class DurabilityKeeper:
             return ()
         gate = write_gate(WriteReason.RESTARTED, master, master, view.with_strays)
         return tuple(
-            (master.key, Advice(f"it stays read-only: {why.text}", why.fix)) for why in gate.objections[:1]
+            (master.key, Advice(f"it stays read-only: {why.cause}", why.fix)) for why in gate.objections[:1]
         )
 
     def _report_skipped_plan(self, view: ClusterView, plan: Plan | None) -> None:
@@ -81,13 +81,13 @@ class DurabilityKeeper:
             return ""
         if not self._coordinator.may_heal(view.cluster.id):
             return (
-                f"recoveries are disabled: run `orchestray -c enable-recoveries -i {master.key}` or, if they "
-                "are disabled globally, `orchestray -c enable-global-recoveries`"
+                f"recoveries are disabled: run {Command('enable-recoveries', master.key)} or, if they "
+                f"are disabled globally, {Command('enable-global-recoveries')}"
             )
         if master.maintenance:
-            return f"it is in maintenance: run `orchestray -c end-maintenance -i {master.key}`"
+            return f"it is in maintenance: run {Command('end-maintenance', master.key)}"
         if is_excluded_from_automation(master):
-            return f"it is downtimed: run `orchestray -c end-downtime -i {master.key}`"
+            return f"it is downtimed: run {Command('end-downtime', master.key)}"
         return ""
 
     def _next_plan(self, view: ClusterView, *, is_needed: bool = False) -> Plan | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.registrations import InstanceTag
@@ -70,7 +71,8 @@ async def verify_copy(store: Store, key: InstanceKey, login: Login, *, is_clone:
         return ""
     if emptied:
         await mark_incomplete(store, key, emptied)
+    untag = Command("untag", key, f"--tag {INCOMPLETE_COPY}")
     return (
         f"non-InnoDB tables on {key} may be empty, so it will not be promoted or used as a donor: "
-        f"reload them, then run `orchestray -c untag -i {key} --tag {INCOMPLETE_COPY}`"
+        f"reload them, then run {untag}"
     )

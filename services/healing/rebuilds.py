@@ -33,6 +33,7 @@ from services.healing.rewind_planner import RewindPlanner
 from services.healing.rewind_run import COPY_APPROVED_KIND, RewindRun
 from services.host.times import utc_now
 from services.integrations.publish.hook_context import HookContext
+from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import (
@@ -136,7 +137,7 @@ class Rebuilds:
         """
         key = request.key
         if await self.is_running(key):
-            raise ChangeRefusedError(f"{key} is already being rebuilt: see `orchestray -c operations`")
+            raise ChangeRefusedError(f"{key} is already being rebuilt: see {Command('operations')}")
         planner = await self._planner(request, is_automatic=is_automatic)
         planner.deletion = replace(planner.deletion, has_begun=bool(approved), approved=approved)
         began = time.monotonic()

@@ -29,7 +29,7 @@ from services.healing.lost_servers import Loss, find_former_cluster, find_loss, 
 from services.healing.rebuilds import Rebuilds
 from services.healing.rewind_planner import NotRewindableError, SessionsRemainError
 from services.host.times import seconds_until, utc_now
-from services.model.advice import Advice, joined
+from services.model.advice import Advice, Command, joined
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
@@ -427,7 +427,7 @@ class ReturningServers:
         if loss is None:
             raise ChangeRefusedError(
                 f"{key} is neither a deposed master nor a read-only former member, and did not miss a "
-                "failover: use `orchestray -c relocate` to move a replica"
+                f"failover: use {Command('relocate')} to move a replica"
             )
 
         async def view_of(others: tuple[InstanceKey, ...]) -> ClusterView:

@@ -23,6 +23,7 @@ from services.healing.leftover_sessions import end_client_sessions
 from services.healing.rebuild_run import APPROVED_KIND, RebuildRun
 from services.healing.rewind_planner import RewindPlanner
 from services.host.times import utc_now
+from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
 from services.model.rejoin_state import rebuild_command
@@ -105,7 +106,7 @@ class RewindRun(RebuildRun):
         await self._runner.store.audit.add(entry)
         await end_downtime(self._runner.store.registrations, key, "it was rewound")
         self._runner.observer.changed((key,))
-        advice = f"{key} was rewound, but does not replicate: run `orchestray -c rejoin -i {key}`"
+        advice = f"{key} was rewound, but does not replicate: run {Command('rejoin', key)}"
         return ChangeResult(errors=(f"{error}; {advice}",) if error else ())
 
     async def _approve_copy(self) -> None:

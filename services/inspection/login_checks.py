@@ -9,9 +9,10 @@ from contextlib import suppress
 from heapq import nsmallest
 
 from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.node_fault import LOGIN, NodeFault
+from services.model.node_fault import NodeFault
 from services.model.plurals import name_list
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError, StatementError, is_login_refused
@@ -42,7 +43,7 @@ class LoginChecks:
                 f"monitoring continues on open connections, but a failover {outcome}"
             )
             fix = "correct the password, or renew or unlock the account with ALTER USER"
-            fault = NodeFault(cause, fix, kind=LOGIN)
+            fault = NodeFault(cause, fix, kind=AdviceKind.LOGIN)
             fault.servers = frozenset(needed)
             yield fault if needed else Advice(cause, fix)
         if self._on_second:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import NO_KEY, InstanceKey
 
 if TYPE_CHECKING:
@@ -58,12 +59,16 @@ class Advice(Prose):
 
     cause: str
     fix: Prose
-    kind: str
+    kind: AdviceKind
+    is_news: bool
+    """Whether to log it as an event, which is False if it is transient or was logged elsewhere."""
 
-    def __new__(cls, cause: str, *fix: str | Command, kind: str = "") -> Self:
+    def __new__(
+        cls, cause: str, *fix: str | Command, kind: AdviceKind = AdviceKind.NONE, is_news: bool = True
+    ) -> Self:
         remedy = Prose(*fix)
         self = super().__new__(cls, cause, ": " if cause and remedy else "", remedy)
-        self.cause, self.fix, self.kind = cause, remedy, kind
+        self.cause, self.fix, self.kind, self.is_news = cause, remedy, kind, is_news
         return self
 
     def after(self, cause: str) -> Advice:

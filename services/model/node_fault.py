@@ -5,8 +5,6 @@ from __future__ import annotations
 from services.model.advice import Advice
 from services.model.keys import InstanceKey
 
-LOGIN, STORE, NO_LEADER = "login", "store", "no-acting-node"
-
 
 class NodeFault(Advice):
     servers: frozenset[InstanceKey] = frozenset()

@@ -42,6 +42,10 @@ class RefusedError(NodeError):
     """Raised when a rule forbids the request, or when it was attempted and failed. The message says which."""
 
 
+class PlanChangedError(RefusedError):
+    """Raised when a request names a plan that no longer fits the topology. Nothing was changed."""
+
+
 class LoginRefusedError(RefusedError):
     """Raised when a server that was to be checked refuses orchestray's account."""
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from services.config import Settings
 from services.host.times import utc_now
+from services.model.advice import Command
 from services.model.cluster import Cluster
 from services.model.keys import NO_KEY
 from services.model.plurals import name_list
@@ -114,11 +115,11 @@ def _are_separate(one: Cluster, other: Cluster, topology: Topology) -> bool:
 
 
 def _conflict_message(alias: str, owner: str, names: list[str]) -> str:
+    command = Command("api", options=f'-P "set-cluster-alias/{names[0]}?alias=NAME"')
     return (
         f"alias {alias} is suggested for several clusters: it is assigned to {owner}, so {name_list(names)} "
         f"{'has' if len(names) == 1 else 'have'} no alias. Set a different alias with "
-        f'`orchestray -c api -P "set-cluster-alias/{names[0]}?alias=NAME"`, or adjust '
-        "DetectClusterAliasQuery or ClusterNameToAlias"
+        f"{command}, or adjust DetectClusterAliasQuery or ClusterNameToAlias"
     )
 
 

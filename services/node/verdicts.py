@@ -8,7 +8,7 @@ from functools import partial
 
 from services.analysis import ReplicationAnalysis
 from services.analysis.families import Family
-from services.analysis.outlook_findings import NO_PROSPECT, Holdup, Prospect
+from services.analysis.outlook_findings import NO_PROSPECT, Prospect
 from services.analysis.planned_work import PlannedWork, SlowSwitch
 from services.analysis.policy import AnalysisPolicy
 from services.analysis.remedies import RemedyChecker
@@ -16,6 +16,7 @@ from services.analysis.verdict import Verdict, judge
 from services.config import Settings, settings_for
 from services.healing.rebuild_planner import cluster_id_of_lock_key
 from services.host.times import utc_now
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import OPERATION, Recovery
 from services.model.topology.tree import Cluster, Topology
@@ -97,13 +98,10 @@ def survey_verdict(inventory: Inventory, outlook: Outlook) -> Verdict:
 
 def _prospect_of(outlook: Outlook) -> Prospect:
     supposed = outlook.supposed
-    holdups = (
-        Holdup(item.why.kind, item.why.text, item.why.fix, item.why.kind == "disabled" and bool(item.until))
-        for item in outlook.hindrances
-        if item.effect is Effect.PREVENTS
-    )
+    holdups = [item for item in outlook.hindrances if item.effect is Effect.PREVENTS]
+    is_paused = any(item.why.kind is AdviceKind.DISABLED and item.until for item in holdups)
     decided = supposed.rehearsal.decided if supposed.rehearsal is not None else None
-    return Prospect(decided, next(iter(supposed.survival), None), tuple(holdups))
+    return Prospect(decided, next(iter(supposed.survival), None), outlook.prevented_by, is_paused)
 
 
 def remedy_checker(

@@ -195,7 +195,7 @@ def _takeover_bans(
     if not replica.read_only:
         yield "is writable: make it read-only first"
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):
-        inject = f"run `orchestray -c gtid-errant-inject-empty -i {replica.key}`, or "
+        inject = f"run {Command('gtid-errant-inject-empty', replica.key)}, or "
         fix = ("" if replica.is_mariadb else inject) + rebuild_advice(replica)
         if replica.memory_loss is not None and replica.memory_loss.gtids:
             fix = f"run {Command(RECONCILE_MEMORY_TABLES, replica.key)}"

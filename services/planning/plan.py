@@ -9,13 +9,19 @@ from enum import Enum
 from itertools import count, groupby
 from typing import Any, TypeVar
 
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import NO_OPTIONS, StepOptions, Threads
 
 _SUMMARY_STEPS = 5
-PLAN_CHANGED = "the topology has changed since this was planned, and nothing was done: plan it again"
+PLAN_CHANGED = Advice(
+    "the topology has changed since this was planned, and nothing was done",
+    "plan it again",
+    kind=AdviceKind.PLAN_CHANGED,
+)
 _Options = TypeVar("_Options", bound=StepOptions)
 
 

@@ -13,12 +13,12 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import ClusterStates, State, cluster_state_key
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
 from services.host.times import utc_now
-from services.model.advice import Command, Prose
+from services.model.advice import Advice, Command, Prose
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.topology.tree import Cluster
@@ -28,7 +28,7 @@ from services.store.store import Store
 
 _DISCOVERY_POLLS = 2
 """The number of poll intervals that a recovery waits, because a replica is unknown until it is polled."""
-_BEING_REGISTERED = NoRecoveryReason("identity", "the cluster is being registered", is_news=False)
+_BEING_REGISTERED = Advice("the cluster is being registered", is_news=False, kind=AdviceKind.IDENTITY)
 
 
 class NoClusterIdError(Exception):
@@ -51,9 +51,9 @@ class ClusterIds:
         self._states = states
         self._since: dict[InstanceKey, float] = {}
         self._tasks: dict[str, asyncio.Task[str]] = {}
-        self._failed: dict[InstanceKey, NoRecoveryReason] = {}
+        self._failed: dict[InstanceKey, Advice] = {}
 
-    def why_not(self, view: ClusterView) -> NoRecoveryReason | None:
+    def why_not(self, view: ClusterView) -> Advice | None:
         """Return why a cluster without an id cannot be recovered yet. Start creating the id if it is safe."""
         cluster = view.cluster
         if cluster.id:
@@ -62,19 +62,19 @@ class ClusterIds:
             return None
         if view.relatives:
             others = ", ".join(map(str, view.relatives))
-            return NoRecoveryReason(
-                "relatives",
+            return Advice(
                 f"{cluster.master_key} was already down at the first poll, and {others} has its transactions "
                 "but does not replicate from it, so it may already have been replaced",
                 Prose("if it has not been replaced, run ", Command("recover", cluster.master_key)),
+                kind=AdviceKind.RELATIVES,
             )
         since = self._since.setdefault(cluster.master_key, time.monotonic())
         wait_seconds = _DISCOVERY_POLLS * self._settings().InstancePollSeconds
         if time.monotonic() - since < wait_seconds:
-            return NoRecoveryReason(
-                "identity",
+            return Advice(
                 f"{cluster.master_key} was already down at the first poll; waiting {wait_seconds} s to "
                 "discover all its replicas",
+                kind=AdviceKind.IDENTITY,
             )
         self._identification_task(cluster)
         return self._failed.get(cluster.master_key, _BEING_REGISTERED)
@@ -97,7 +97,7 @@ class ClusterIds:
             del self._tasks[name]
             error = None if done.cancelled() else done.exception()
             if error is not None:
-                self._failed[master] = NoRecoveryReason("identity", str(error))
+                self._failed[master] = Advice(str(error), kind=AdviceKind.IDENTITY)
 
         task.add_done_callback(on_done)
         return task

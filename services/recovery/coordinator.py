@@ -12,7 +12,7 @@ from functools import partial
 from typing import Protocol
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.analysis.no_recovery_reasons import NoRecoveryReason, observe_only_reason
+from services.analysis.no_recovery_reasons import observe_only_reason
 from services.changes.change import ChangeObserver
 from services.changes.client_traffic import WITHOUT_PROXY, Clients
 from services.changes.cluster_states import State
@@ -23,6 +23,7 @@ from services.changes.stale_dump_threads import StaleDumpThreads
 from services.changes.witness_checks import Witnesses
 from services.config import Settings
 from services.host.times import add_seconds, utc_now
+from services.model.advice import Advice
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, OPERATION, AnalysisEntry, AuditEntry, Recovery
 from services.model.records.registrations import RecoveriesDisabled
@@ -152,7 +153,7 @@ class Coordinator:
             why = self._try_recover(view, finding) if finding.actionable else None
             if why is None:
                 continue
-            not_recovered.append((finding.analyzed_instance_key, why.for_finding()))
+            not_recovered.append((finding.analyzed_instance_key, why))
             if lease is not None:
                 self._reason_events.report(view, finding, why)
         if lease is not None:
@@ -178,12 +179,12 @@ class Coordinator:
             what = "test the master through its replicas, and fail over if none can connect to it"
             self._reason_events.report(view, finding, observe_only_reason(what))
 
-    def _try_recover(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _try_recover(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         """Start the recovery, or return why it cannot start. Return None if it is started or running."""
         lease = self._lease()
         if lease is None:
             return self._preconditions.excluded(view, finding)
-        why: NoRecoveryReason | None = AWAITS_POLL
+        why: Advice | None = AWAITS_POLL
         if not self.runner.is_outdated(view, finding.analyzed_instance_key):
             why = self._handler_for(view, finding).start_if_allowed(view, finding, lease)
         if why is not None:

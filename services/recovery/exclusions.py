@@ -7,12 +7,13 @@ from collections.abc import Collection, Iterator
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.no_recovery_reasons import (
     DISABLED,
-    NoRecoveryReason,
     downtimed,
     filter_mismatch_reason,
     recoveries_disabled_reason,
 )
 from services.config import Settings, cluster_matches
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster
@@ -37,18 +38,18 @@ def exclusions(
     *,
     enabled: bool | None,
     off: Collection[RecoveriesDisabled] = (),
-) -> Iterator[NoRecoveryReason]:
+) -> Iterator[Advice]:
     """Yield every reason that rules out an automatic recovery. Callers report the first.
 
     ``enabled`` is the global recovery switch, or None if unknown. ``off`` lists where recovery is disabled.
     """
     if cluster.is_fragment:
-        yield NoRecoveryReason(
-            "fragment", f"cluster {cluster.name} is a fragment left by an earlier failover"
+        yield Advice(
+            f"cluster {cluster.name} is a fragment left by an earlier failover", kind=AdviceKind.FRAGMENT
         )
     if failed is not None and failed.holds_backend and failed.key == cluster.master_key:
         # A failover would lose access to its own journal.
-        yield NoRecoveryReason("backend", *backend_warning(failed))
+        yield Advice(*backend_warning(failed), kind=AdviceKind.BACKEND)
     if enabled is False and all(switch.cluster_id for switch in off):
         yield DISABLED
     yield from (

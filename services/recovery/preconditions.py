@@ -10,14 +10,15 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.analysis.no_recovery_reasons import NOT_READ, NoRecoveryReason
+from services.analysis.no_recovery_reasons import NOT_READ
 from services.changes.cluster_view import ClusterView
 from services.config import EffectiveSettings, Settings, cluster_matches, hold_down_milliseconds, settings_for
 from services.host.times import utc_now
 from services.model.advice import Advice, Command, Prose
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.registrations import RecoveriesDisabled
@@ -33,8 +34,8 @@ from services.store.registrations import RegistrationStore
 RECOVERED_CODES = frozenset({"DeadMaster", "DeadMasterAndSomeReplicas"})
 """Analysis codes that start a recovery."""
 
-AWAITS_POLL = NoRecoveryReason("poll", "waiting for its replicas to be polled", is_news=False)
-_FAILED = NoRecoveryReason("failed", "the last attempt failed", is_news=False)
+AWAITS_POLL = Advice("waiting for its replicas to be polled", is_news=False, kind=AdviceKind.POLL)
+_FAILED = Advice("the last attempt failed", is_news=False, kind=AdviceKind.FAILED)
 
 _MAX_GAP_SECONDS = 5.0
 """Topology reports a failure every second, so after a gap this long it may have ended and recurred."""
@@ -50,7 +51,7 @@ class _Backoff:
     """The signature of the view on which a rule refused. The refusal stands while it is unchanged."""
     refusal: str = ""
     """The planner's refusal, also compared because the attempt changes the view by restarting IO threads."""
-    why: NoRecoveryReason = _FAILED
+    why: Advice = _FAILED
 
 
 @dataclass(slots=True)
@@ -87,7 +88,7 @@ class Preconditions:
         is_off = any(off.cluster_id == cluster_id for off in self.recoveries_off)
         return bool(cluster_id and self.recoveries_enabled) and not is_off
 
-    def why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         """Return why this failure cannot be recovered now, or None if it can."""
         settings, cluster = self._settings(), view.cluster
         if settings != self._settings_before:  # the new settings may allow a refused recovery
@@ -103,7 +104,7 @@ class Preconditions:
             or self._backoff_reason(cluster.id, view)
         )
 
-    def why_not_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def why_not_repair(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         """Return why a repair cannot start now, or None. Failed repairs do not delay a master failover."""
         key = finding.analyzed_instance_key
         self.seen(key)
@@ -111,7 +112,7 @@ class Preconditions:
         name = repair_backoff_key(view.cluster.id, key)
         return why or (self._backoff[name].why if self.must_wait(name) else None)
 
-    def excluded(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def excluded(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         """Return the first setting or registration that rules out an automatic recovery, or None."""
         failed = view.instance(finding.analyzed_instance_key)
         reasons = exclusions(
@@ -124,27 +125,28 @@ class Preconditions:
         )
         return next(reasons, None)
 
-    def _why_not_polled(self, view: ClusterView) -> NoRecoveryReason | None:
+    def _why_not_polled(self, view: ClusterView) -> Advice | None:
         if self.recoveries_enabled is None:
             return NOT_READ
         if not view.unread:
             return None
         unread = ", ".join(map(str, view.unread))
-        return NoRecoveryReason("unread", f"{unread} has not been polled yet", is_news=False)
+        return Advice(f"{unread} has not been polled yet", is_news=False, kind=AdviceKind.UNREAD)
 
-    def _why_held_down(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _why_held_down(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         held_for = self.hold_down_remaining(view, finding)
         if held_for is None:
             return None
         if held_for > 0:
             hold_ms = self._hold_down_ms(view)
-            return NoRecoveryReason(
-                "hold-down", f"the failure has not lasted {hold_ms} ms yet (FailureHoldDownMilliseconds)"
+            return Advice(
+                f"the failure has not lasted {hold_ms} ms yet (FailureHoldDownMilliseconds)",
+                kind=AdviceKind.HOLD_DOWN,
             )
         text = "FailureHoldDownMilliseconds has elapsed; waiting for a new poll to confirm the failure"
-        return NoRecoveryReason("polled", text, is_news=False)
+        return Advice(text, is_news=False, kind=AdviceKind.POLLED)
 
-    def _live_master_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _live_master_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         if finding.recovery is not RecoveryKind.LIVING_MASTER:
             return None
         key = finding.analyzed_instance_key
@@ -158,7 +160,7 @@ class Preconditions:
         if finding.recovery is RecoveryKind.LIVING_MASTER:
             self._tried.add(finding.analyzed_instance_key)
 
-    def _why_wait_longer(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _why_wait_longer(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         """Return a reason to wait while an unreachable replica that is ahead still has time to return."""
         span = self._failure_spans.get(finding.analyzed_instance_key)
         failed = view.instance(finding.analyzed_instance_key)
@@ -174,18 +176,20 @@ class Preconditions:
         text = "; ".join(
             f"{peer.key} was last seen with {peer.what} that no reachable replica has" for peer in ahead
         )
-        return NoRecoveryReason(
-            "ahead",
+        return Advice(
             f"{text}; waiting up to {seconds} s for it (AheadReplicaWaitSeconds)",
             Prose("start it, or recover without it: ", Command("recover", failed.key)),
+            kind=AdviceKind.AHEAD,
         )
 
-    def _backoff_reason(self, cluster_id: str, view: ClusterView) -> NoRecoveryReason | None:
+    def _backoff_reason(self, cluster_id: str, view: ClusterView) -> Advice | None:
         backoff = self._backoff.get(cluster_id)
         if backoff is None:
             return None
         if self._is_still_refused(backoff, view):
-            return replace(backoff.why, text=f"{backoff.why.text}; nothing has changed since")
+            why = backoff.why
+            cause = f"{why.cause}; nothing has changed since"
+            return Advice(cause, why.fix, kind=why.kind, is_news=why.is_news)
         return backoff.why if self.must_wait(cluster_id) else None
 
     def _is_still_refused(self, backoff: _Backoff, view: ClusterView) -> bool:
@@ -275,20 +279,18 @@ class Preconditions:
         for key in keys:
             self._failure_spans.pop(key, None)
 
-    def failed(
-        self, cluster_id: str, why: NoRecoveryReason | str = _FAILED, *, within: float = math.inf
-    ) -> None:
-        """Record an attempt that promoted no server. If ``why`` is a string, it has already been logged.
+    def failed(self, cluster_id: str, why: str = _FAILED, *, within: float = math.inf) -> None:
+        """Record an attempt that promoted no server. Unless ``why`` has a kind, it has been logged already.
 
         The next attempt is due after the backoff, or after ``within`` seconds if that is sooner.
         """
         backoff = self._backoff.setdefault(cluster_id, _Backoff())
         backoff.pause = min(max(1.0, backoff.pause * 2), float(self._settings().RecoveryRetryMaxSeconds))
         backoff.not_before = time.monotonic() + min(backoff.pause, within)
-        if isinstance(why, str):
-            advice = why if isinstance(why, Advice) else Advice(why)
-            why = replace(_FAILED, text=f"{_FAILED.text}: {advice.cause}", fix=advice.fix)
-        backoff.why = why
+        advice = why if isinstance(why, Advice) else Advice(why)
+        if advice.kind is AdviceKind.NONE:
+            advice = Advice(f"{_FAILED.cause}: {advice.cause}", advice.fix, kind=_FAILED.kind, is_news=False)
+        backoff.why = advice
 
     def refused(self, view: ClusterView) -> None:
         """Record that a safety rule refused the failover. The refusal stands until the view changes."""

@@ -9,14 +9,15 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from services.analysis import ReplicationAnalysis
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_view import ClusterView
 from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import ReportEvent
 
 NotRecovered = tuple[tuple[InstanceKey, Advice], ...]
 """The failed servers that are not being recovered, each with the reason."""
+_EVENT_KINDS = {AdviceKind.BLOCKED: "blocked", AdviceKind.BUSY: "blocked", AdviceKind.OBSERVE: "observe"}
 
 
 class ReasonEvents:
@@ -26,15 +27,15 @@ class ReasonEvents:
         self._event = event
         self._logged: dict[InstanceKey, tuple[str, str]] = {}
 
-    def report(self, view: ClusterView, finding: ReplicationAnalysis, why: NoRecoveryReason) -> None:
+    def report(self, view: ClusterView, finding: ReplicationAnalysis, why: Advice) -> None:
         """Log the reason, unless it was the last one logged for this server."""
         key = finding.analyzed_instance_key
-        reason = why.kind, why.text
+        reason = why.kind, why.cause
         if not why.is_news or self._logged.get(key) == reason:
             return
         self._logged[key] = reason
         message = f"{finding.analysis} of {key} is not recovered: {why}"
-        kind = {"blocked": "blocked", "busy": "blocked", "observe": "observe"}.get(why.kind, "recovery")
+        kind = _EVENT_KINDS.get(why.kind, "recovery")
         self._event(kind, message, key, view.cluster.name)
 
     def healthy(self, keys: Collection[InstanceKey]) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from services.analysis import ReplicationAnalysis
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import Hold, State, cluster_state_key
 from services.changes.cluster_view import ClusterView
+from services.model.advice import Advice
 from services.recovery.preconditions import AWAITS_POLL
 from services.recovery.recovery_change import RecoveryContext
 
@@ -23,7 +23,7 @@ class ScheduledPolls:
         self._observer = context.runner.observer
         self._timers: dict[Hold, asyncio.TimerHandle] = {}
 
-    def schedule(self, view: ClusterView, finding: ReplicationAnalysis, why: NoRecoveryReason) -> None:
+    def schedule(self, view: ClusterView, finding: ReplicationAnalysis, why: Advice) -> None:
         """Schedule the next poll. Polls run periodically during the hold-down period, and at its end."""
         held_for = 0.0 if why is AWAITS_POLL else self._preconditions.hold_down_remaining(view, finding)
         key, cluster = finding.analyzed_instance_key, cluster_state_key(view.cluster)

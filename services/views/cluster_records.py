@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from services.cluster_record.differences import Difference, find_differences
 from services.cluster_record.lost_data import records_of
 from services.cluster_record.updates import stray_members
-from services.cluster_record.write_gate import Objection, WriteReason, write_gate
+from services.cluster_record.write_gate import WriteReason, write_gate
+from services.model.advice import Advice
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import (
     NO_CLUSTER_RECORD,
@@ -26,7 +27,7 @@ class RecordView:
     cluster: Cluster
     record: ClusterRecord = NO_CLUSTER_RECORD
     differences: tuple[Difference, ...] = ()
-    objections: tuple[Objection, ...] = ()
+    objections: tuple[Advice, ...] = ()
     unpolled: frozenset[InstanceKey] = frozenset()
     """The members of which only the address is known, as after a restore of the store."""
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from services.model.advice import Command
 from services.model.instance import Instance
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 from services.planning.operations.kinds import kind_of
 from services.planning.operations.request import OperationRequest
 from services.planning.plan import Plan
@@ -201,10 +202,9 @@ def _rollback_text(plan: Plan, name: str) -> str:
 
 def _cli_command(request: OperationRequest, plan: Plan) -> str:
     other = plan.successor if kind_of(plan.name).is_takeover else request.other
-    to = f" -d {other}" if other.is_server_address else ""
     flag = ""
     if plan.name in (REBUILD, REWIND):
-        flag = " --confirm --accept-loss" if request.argument == ACCEPTS_LOSS else " --confirm"
+        flag = "--confirm --accept-loss" if request.argument == ACCEPTS_LOSS else "--confirm"
     elif request.force:
-        flag = " --accept-loss" if kind_of(plan.name).is_forced_takeover else " --force"
-    return f"orchestray -c {plan.name} -i {request.key}{to}{flag}"
+        flag = "--accept-loss" if kind_of(plan.name).is_forced_takeover else "--force"
+    return Command(plan.name, request.key, flag, other if other.is_server_address else NO_KEY).line

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 
 from services.analysis import AnalysisCode
 from services.analysis.semi_sync import POLICY_PENDING
 from services.analysis.tested_readiness import untested_needs
 from services.analysis.verdict import Verdict
-from services.model.advice import joined
+from services.model.advice import Advice, joined
+from services.model.advice_kinds import AdviceKind
 from services.model.cluster import Cluster
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -35,20 +35,15 @@ _PLANNED = (
     AnalysisCode.WRITABLE_REPLICA,
     AnalysisCode.REPLICA_STOPPED,
 )
-_REPORTED_ELSEWHERE = ("privileges", "replicas", "unknown")
+_REPORTED_ELSEWHERE = (AdviceKind.PRIVILEGES, AdviceKind.REPLICAS, AdviceKind.UNKNOWN)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadinessIssue:
-    """An issue that endangers a failover. ``fixes`` is empty if the message already includes the fix."""
-
-    message: str
-    fixes: tuple[str, ...] = ()
-    is_planned: bool = False
-    """Whether the setup plan covers the issue. Its fixes are safe only in the plan's order."""
+def issue(cause: str, *fixes: str, is_planned: bool = False) -> Advice:
+    """Describe what endangers a failover. Each step of the fix gets a line of its own."""
+    return Advice(cause, joined(fixes, "\n"), kind=AdviceKind.PLANNED if is_planned else AdviceKind.NONE)
 
 
-def readiness_issues(outlook: Outlook, topology: Topology, verdict: Verdict) -> list[ReadinessIssue]:
+def readiness_issues(outlook: Outlook, topology: Topology, verdict: Verdict) -> list[Advice]:
     """Return the verdict's findings, and the weaknesses of the setup that a node takes as chosen."""
     issues, master = [], outlook.supposed.master
     for finding in verdict.findings:
@@ -57,10 +52,10 @@ def readiness_issues(outlook: Outlook, topology: Topology, verdict: Verdict) -> 
             server = topology.instances[finding.server]
             is_granted = finding.code is AnalysisCode.MISSING_PRIVILEGES and bool(server.missing_grant)
             message = joined((finding.reason, finding.detail), ": ")
-            issues.append(ReadinessIssue(message, (finding.remedy,), is_granted or finding.code in _PLANNED))
+            issues.append(issue(message, finding.remedy, is_planned=is_granted or finding.code in _PLANNED))
     for server in topology.instances_of(outlook.supposed.cluster):
         if server.is_last_check_valid and server.last_check_error and not server.missing_grant:
-            issues.append(ReadinessIssue(f"{server.key}: {server.last_check_error}"))
+            issues.append(issue(f"{server.key}: {server.last_check_error}"))
     if master is not None and master.seen_at:
         issues += _failover_issues(outlook, master)
         issues += _durability_issues(outlook, master, topology)
@@ -78,7 +73,7 @@ def _shared_host_notes(outlook: Outlook) -> Iterator[str]:
 def readiness_notes(outlook: Outlook, topology: Topology, *, queries_account: bool) -> list[str]:
     """Return notes on limitations that do not affect whether a failover succeeds."""
     rehearsal = outlook.supposed.rehearsal
-    delays = [item.why.text for item in outlook.hindrances if item.effect is Effect.DELAYS]
+    delays = [item.why.cause for item in outlook.hindrances if item.effect is Effect.DELAYS]
     replicas = topology.replicas_of(outlook.supposed.cluster.master_key)
     caveats = rehearsal.caveats if rehearsal is not None else ()
     master = outlook.supposed.master
@@ -153,27 +148,24 @@ def _replication_account_notes(replicas: Iterable[Instance]) -> Iterator[str]:
             return
 
 
-def _failover_issues(outlook: Outlook, master: Instance) -> Iterator[ReadinessIssue]:
+def _failover_issues(outlook: Outlook, master: Instance) -> Iterator[Advice]:
     if master.is_group_member:
         return
     for why in outlook.prevented_by:
         if why.kind not in _REPORTED_ELSEWHERE:
-            yield ReadinessIssue(why.text, (why.fix,) if why.fix else ())
+            yield why
     rehearsal = outlook.supposed.rehearsal
     if rehearsal is None and master.missing_grant:
-        yield ReadinessIssue(f"no replica of {master.key} is visible with these privileges", is_planned=True)
+        yield issue(f"no replica of {master.key} is visible with these privileges", is_planned=True)
     elif rehearsal is None:
-        yield ReadinessIssue(
-            f"{master.key} has no replicas", ("add one; if it has some, set report_host on them",)
-        )
+        yield issue(f"{master.key} has no replicas", "add one; if it has some, set report_host on them")
     elif isinstance(rehearsal.decided, FailoverPlan):
         yield from (
-            ReadinessIssue(f"{key} would be lost: {why}")
-            for key, why in sorted(rehearsal.decided.left_out.items())
+            issue(f"{key} would be lost: {why}") for key, why in sorted(rehearsal.decided.left_out.items())
         )
 
 
-def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -> Iterator[ReadinessIssue]:
+def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -> Iterator[Advice]:
     replicas = [replica for replica in topology.replicas_of(master.key) if replica.is_last_check_valid]
     issues = list(unsafe_settings(master))
     if (
@@ -185,7 +177,7 @@ def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -
         return
     if master.has_innodb_binlog:
         fix = "remove that option, which needs a restart and new binary logs (docs/reference/versions.md)"
-        yield ReadinessIssue(f"a failover can lose acknowledged writes: {issues[0].text}", (fix,))
+        yield issue(f"a failover can lose acknowledged writes: {issues[0].text}", fix)
         return
     without = [server for server in (master, *replicas) if not server.semi_sync_available]
     fixes = [f"on {server.key}: {_install_plugins_sql(server)}" for server in without]
@@ -198,7 +190,7 @@ def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -
             replica.semi_sync_replica_status or replica.sql_delay_seconds or replica.has_replication_filters
         )
     )
-    statements = " ".join(f"{issue.fix};" for issue in reversed(issues) if issue.fix)
+    statements = " ".join(f"{unsafe.fix};" for unsafe in reversed(issues) if unsafe.fix)
     if without:
         fixes.append("then run this check again")
     elif statements:
@@ -207,7 +199,7 @@ def _durability_issues(outlook: Outlook, master: Instance, topology: Topology) -
         'or let orchestray manage semi-sync: "DurabilityPolicy": "lossless" (docs/concepts/durability.md)'
     )
     why = "semi-sync is not installed" if master in without else issues[0].text
-    yield ReadinessIssue(f"a failover can lose acknowledged writes: {why}", tuple(fixes), is_planned=True)
+    yield issue(f"a failover can lose acknowledged writes: {why}", *fixes, is_planned=True)
 
 
 def _enable_semi_sync_sql(replica: Instance) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from services.analysis.outlook_findings import group_survivors
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.lossless import why_not_lossless
@@ -46,15 +47,15 @@ class Protection:
 
 
 _NO_RECOVERY_TEXTS = {
-    "disabled": "automatic recovery is switched off",
-    "filter": "automatic recovery is not configured for it",
-    "observe": "ObserveOnly is set",
-    "downtime": "it is in downtime",
-    "login": "orchestray's password no longer logs in",
-    "store": "orchestray's store does not work",
-    "no-acting-node": "orchestray has no leader",
+    AdviceKind.DISABLED: "automatic recovery is switched off",
+    AdviceKind.FILTER: "automatic recovery is not configured for it",
+    AdviceKind.OBSERVE: "ObserveOnly is set",
+    AdviceKind.DOWNTIME: "it is in downtime",
+    AdviceKind.LOGIN: "orchestray's password no longer logs in",
+    AdviceKind.STORE: "orchestray's store does not work",
+    AdviceKind.NO_LEADER: "orchestray has no leader",
 }
-"""A short text for each kind of `NoRecoveryReason`. The rehearsal shows the full reason and the fix."""
+"""A short text for each reason for not recovering. The rehearsal shows the full reason and the fix."""
 _BACKLOG_SECONDS = 5
 """A longer lag may come from a slow statement, or a row lock that no poll shows. A failover waits for it."""
 _EXPEL_SECONDS = 5.0
@@ -75,7 +76,9 @@ def predict_failover(outlook: Outlook, topology: Topology, name: ShortNames, now
             reason=describe_refusal(rehearsal.decided.cause, rehearsal.decided.ranking, name),
             is_able=False,
         )
-    blocked = next((item for item in outlook.hindrances if item.why.kind == "blocked" and item.until), None)
+    blocked = next(
+        (item for item in outlook.hindrances if item.why.kind is AdviceKind.BLOCKED and item.until), None
+    )
     if blocked is not None:
         until = format_time_of_day(blocked.until, now)
         reason = "the last failover has not been acknowledged"

@@ -12,8 +12,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from api.exposition.clusters import CLUSTERS_MAX, OTHERS, REPLICAS_MAX
 from services.leadership.raft.status import FOLLOWER, MemberStatus
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import CheckOutcome
-from services.model.node_fault import LOGIN, NodeFault
+from services.model.node_fault import NodeFault
 from services.planning.failover.survival import Outcome
 from tests.support.hosts.certificates import Authority
 from tests.unit.api.app_client import client_of, memory_node
@@ -29,7 +30,7 @@ async def scrape_every_metric(folder: Path) -> str:
         )
         node.settings = replace(node.settings, SSLCAFile=str(Authority(folder).file))
         node.raft = MemberStatus(bind="a:1", advertise="a:1", state=FOLLOWER)
-        node.faults = (NodeFault("the password has expired", kind=LOGIN),)
+        node.faults = (NodeFault("the password has expired", kind=AdviceKind.LOGIN),)
         node.measured.totals.recovery("DeadMaster", "success", 0.1, {"open": 0.1})
         node.measured.totals.unacknowledged = {("DeadMaster", "success"): 1}
         await http.get("/metrics")

@@ -9,7 +9,7 @@ from api.cli.client.commands import COMMANDS
 from api.cli.client.help import BUILT_IN, example
 from api.cli.client.options import OPTION_HELP
 from api.cli.main import main
-from services.analysis.catalog import CATALOG, Consequence, Severity, severity_of
+from services.analysis.catalog import CATALOG, POLL_TRIGGERS, Consequence, Severity, severity_of
 from services.analysis.codes import AnalysisCode
 from services.model.advice import commands_of
 from services.model.keys import InstanceKey
@@ -37,12 +37,6 @@ _VERDICT_ONLY = {
         "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack", "ReplicationLogin",
     )
 }  # fmt: skip
-_ANALYSIS_ONLY = (
-    AnalysisCode.FIRST_TIER_REPLICA_FAILING_TO_CONNECT_TO_MASTER,
-    AnalysisCode.LOCKED_SEMI_SYNC_MASTER_HYPOTHESIS,
-)
-
-
 _SHARED_MEANINGS = {
     AnalysisCode.DEAD_MASTER: "The master is unreachable, and no replica is replicating from it.",
     AnalysisCode.DEAD_MASTER_WITHOUT_REPLICAS: "The master is unreachable, and has no reachable replica.",
@@ -69,14 +63,14 @@ def findings() -> str:
         lines += ["", f"## {title} ({consequence.severity})", ""]
         lines += ["| code | meaning | remedy | analysis |", "|---|---|---|---|"]
         for code, row in CATALOG.items():
-            if row.consequence is consequence and code not in _ANALYSIS_ONLY:
+            if row.consequence is consequence:
                 listed = "" if code in _VERDICT_ONLY else severity_of([code])
                 lines.append(f"| `{code}` | {row.meaning} | {_remedy(row)} | {listed!s} |")
     lines += [
         "", "## Only in the replication analysis", "",
         "`/api/replication-analysis` also has these codes of orchestrator. They are not findings.", "",
         "| code | meaning | analysis |", "|---|---|---|",
-        *(f"| `{code}` | {CATALOG[code].meaning} | {severity_of([code])!s} |" for code in _ANALYSIS_ONLY),
+        *(f"| `{code}` | {row.meaning} | {severity_of([code])!s} |" for code, row in POLL_TRIGGERS.items()),
     ]  # fmt: skip
     return "\n".join((*lines, ""))
 

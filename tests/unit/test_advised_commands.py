@@ -23,6 +23,8 @@ from api.routes.refused import REFUSED
 from services.config.cluster_settings import BY_CLUSTER
 from services.config.errors import InvalidValueError
 from services.config.settings import KEYS
+from services.model.advice import Command
+from services.model.keys import InstanceKey
 from tests.support.paths import ROOT
 
 _COMMAND = re.compile(r"orchestray -c\s+([a-z][^`|#]*?)(?=\s*(?:[`|#]|$))")
@@ -45,6 +47,26 @@ def _markdown_lines(text: str) -> Iterator[str]:
             yield from re.sub(r"`[^`]+`", lambda span: " ".join(span[0].split()), part).splitlines()
 
 
+def _sample(node: ast.expr) -> str:
+    """Return the text of a string, with X for each value that is computed."""
+    if isinstance(node, ast.JoinedStr):
+        return "".join(map(_sample, node.values))
+    return str(node.value) if isinstance(node, ast.Constant) else "X"
+
+
+def _command_value(call: ast.Call, folder: str) -> Command | None:
+    """Return an example of a `Command` value. One without a server gets that of its finding."""
+    if folder != "services" or getattr(call.func, "id", "") != "Command" or _sample(call.args[0]) == "X":
+        return None
+    given = dict(zip(("name", "server", "options", "other"), call.args, strict=False))
+    given |= {keyword.arg: keyword.value for keyword in call.keywords}
+    name, options = _sample(given["name"]), _sample(given["options"]) if "options" in given else ""
+    keys = {field: InstanceKey("db1", 3306) for field in ("server", "other") if field in given}
+    if options and "-i " not in options and "-a " not in options and name not in ("api", "cancel-operation"):
+        keys.setdefault("server", InstanceKey("db1", 3306))
+    return Command(name, options="" if options == "X" else options, **keys)
+
+
 def _source_texts() -> Iterator[str]:
     for folder in ("actors", "api", "services"):
         for file in (ROOT / folder).rglob("*.py"):
@@ -54,9 +76,9 @@ def _source_texts() -> Iterator[str]:
             }
             for node in ast.walk(tree):
                 if isinstance(node, ast.JoinedStr):
-                    yield "".join(
-                        str(part.value) if isinstance(part, ast.Constant) else "X" for part in node.values
-                    )
+                    yield _sample(node)
+                elif isinstance(node, ast.Call) and (command := _command_value(node, folder)):
+                    yield str(command)
                 elif isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in parts:
                     yield from (re.sub(r"(?<=\S)  .*", "", line) for line in node.value.splitlines())
     for file in (ROOT / "api" / "web" / "plans").glob("*.js"):
@@ -104,6 +126,13 @@ def test_suggested_client_commands_parse() -> None:
     found = {command for text in _texts() for command in _COMMAND.findall(text)}
     assert len(found) > 60
     assert {command: error for command in found if (error := parse_error(command))} == {}
+
+
+def test_no_service_spells_a_client_command_as_text() -> None:
+    files = (ROOT / "services").rglob("*.py")
+    assert [file.name for file in files if "orchestray -c" in file.read_text(encoding="utf-8")] == [
+        "advice.py"
+    ]
 
 
 def test_the_flags_of_a_client_command_that_is_named_in_prose_exist() -> None:

@@ -15,6 +15,7 @@ from api.cli.rolling_restart.command import RestartCommand
 from api.cli.rolling_restart.decisions import why_not_begin
 from api.cli.rolling_restart.watch import MasterFailedError, Watch
 from services.host.times import add_seconds
+from services.model.advice import Command
 from services.model.plurals import pluralize
 from services.model.server_runs import is_same_run
 
@@ -118,7 +119,7 @@ class RollingRestart:
             self._watch.until(Comeback(self._api, wanted, state, reconciles=self._reconciles).restore)
         is_expected = state.master.is_semi_sync_source and server.source == state.master.name
         if is_expected and not state.is_managed and not server.is_semi_sync_replica:
-            command = f"orchestray -c enable-semi-sync-replica -i {server.name}"
+            command = Command("enable-semi-sync-replica", options=f"-i {server.name}").line
             say(f"note: {server.name} does not acknowledge commits; if it did before, run `{command}`")
 
     def _restart(self, name: str) -> None:

@@ -13,6 +13,7 @@ from api.wire.page.trees import ChannelState, ServerState
 from services.analysis.finding import Finding
 from services.host.times import utc_now
 from services.model.advice import commands_of
+from services.model.advice_kinds import AdviceKind
 from services.model.channel import Channel, ThreadState
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
@@ -137,8 +138,8 @@ def cluster_state_to_wire(line: ClusterLine) -> ClusterState:
         "HasNodeFault": line.outlook.node_fault is not None,
         "CandidateKey": key_to_wire(line.outlook.successor),
         "CandidateName": line.about.name(line.outlook.successor),
-        "IsBlocked": any(why.kind == "blocked" for why in line.outlook.prevented_by),
-        "HeldBackBy": next((why.text for why in line.outlook.prevented_by), ""),
+        "IsBlocked": any(why.kind is AdviceKind.BLOCKED for why in line.outlook.prevented_by),
+        "HeldBackBy": next((why.cause for why in line.outlook.prevented_by), ""),
         "RecoveriesOff": describe_recoveries_off(line.recoveries_off),
         "RecoveriesOffDetail": _recoveries_off_detail(line.recoveries_off).lstrip(),
         "RecoveryUID": state.recovery_uid,

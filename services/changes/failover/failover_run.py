@@ -39,6 +39,7 @@ from services.changes.step_errors import (
     StillReadOnlyError,
 )
 from services.changes.steps.source_names import alias_map
+from services.model.advice import Command
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.lossless import why_not_lossless
@@ -281,7 +282,7 @@ class DeadMasterRecovery(Supervisor):
             if executed is None:
                 return (
                     f"{self._failed} is back, read-only, with transactions that could not be fetched "
-                    f"({error}): make it writable with `orchestray -c set-writeable -i {self._failed}`"
+                    f"({error}): make it writable with {Command('set-writeable', self._failed)}"
                 )
             await self._env.journal.note(f"{back.surplus} could not be fetched: {error}")
             if why_not_lossless(failed):  # or else no client has seen them succeed

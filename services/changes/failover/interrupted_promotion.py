@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from services.changes.environment import Environment
 from services.changes.step_errors import RecoveryInterruptedError
+from services.model.advice import Command
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import JournalEntry, JournalPhase
@@ -108,7 +109,7 @@ async def _handle_unreachable(
         return
     text += (
         "; no server is promoted until it is reachable or stopped; if its host is down, run "
-        f"`orchestray -c force-master-failover -i {failed} --accept-loss`"
+        f"{Command('force-master-failover', failed, '--accept-loss')}"
     )
     await env.journal.note(text)
     raise RecoveryInterruptedError(text)

@@ -12,6 +12,7 @@ from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.relay_logs import channel_of, relay_log_positions, start_would_discard
+from services.model.advice import Command
 from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.mysql.clients.processes import (
     LOCK_WAIT,
@@ -113,7 +114,7 @@ async def check_applier_not_blocked(
     unless = ", unless a takeover holds it until its post hooks have ended" if session.dialect.mariadb else ""
     fixes = {LOCK_WAIT: f"release that lock{unless}"} if by_lock else {}
     if by_semi_sync:
-        fixes[_ACK_WAIT] = f"first run `orchestray -c disable-semi-sync-master -i {session.key}`"
+        fixes[_ACK_WAIT] = f"first run {Command('disable-semi-sync-master', session.key)}"
     while fixes and not session.several_channels:
         threads = await session.processes()
         states = [thread.state for thread in threads if thread.is_applier(mariadb=session.dialect.mariadb)]

@@ -25,6 +25,7 @@ from services.changes.steps.relay_logs import (
 )
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.changes.steps.source_names import source_of
+from services.model.advice import Command
 from services.model.quoted_statements import without_passwords
 from services.mysql.connection import Row
 from services.mysql.errors import StatementError
@@ -99,7 +100,7 @@ async def start_replication(step: Step, env: Environment) -> None:
     except StatementError as error:
         if error.errno not in UNREADABLE_CHANNEL or (channel := await channel_of(session)) is None:
             raise
-        command = f"orchestray -c relocate -i {step.instance} -d {source_of(channel, env)}"
+        command = Command("relocate", step.instance, other=source_of(channel, env)).line
         raise StepFailedError(
             step, f"{error}; if its relay log is missing, reset the channel with `{command}`, then start it"
         ) from None

@@ -25,6 +25,7 @@ from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.replication_account import NO_ACCOUNT, ChannelTemplate
 from services.changes.steps.source_names import configured_source, source_endpoint, source_of
 from services.model.addresses import endpoint_matches
+from services.model.advice import Command
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.plurals import pluralize
 from services.model.rejoin_state import missing_on_successor, why_gtid_state_incomplete
@@ -216,7 +217,7 @@ async def _prevent_ring(step: Step, env: Environment) -> None:
         return
     backlog = parse_set(master, retrieved_by(leftover)) - await executed_on(master)
     if backlog or leftover["Replica_IO_Running"] != "No":
-        reset = f"`orchestray -c reset-replica -i {step.source}`"
+        reset = str(Command("reset-replica", step.source))
         raise StepFailedError(step, f"{step.source} still has a replication channel to it: first run {reset}")
     await env.journal.note(f"{step.source}: remove its stopped channel to {step.instance}")
     removal = replace(step, kind=StepKind.FORGET_SOURCE, instance=step.source, options=NO_OPTIONS)

@@ -35,6 +35,7 @@ from services.changes.steps.relay_logs import (
     retrieved_by,
 )
 from services.changes.steps.source_names import configured_source, source_endpoint
+from services.model.advice import Command
 from services.model.channel import OFFLINE_ERRNOS, is_transient_error
 from services.model.coordinates import BinlogCoordinates
 from services.model.transactions import TransactionSet
@@ -97,7 +98,7 @@ async def _stop_before_surplus(step: Step, env: Environment, session: FencedSess
         raise StepFailedError(
             step,
             f"it has executed {surplus & executed}, which {step.source} lacks: replace its data with "
-            f"`orchestray -c rebuild -i {step.instance} --confirm`",
+            f"{Command('rebuild', step.instance, '--confirm')}",
         )
     await check_relay_log_safe(
         step, env.sessions, session, await channel_of(session) or channel, executed | surplus

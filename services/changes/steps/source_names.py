@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
+from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Row
@@ -66,6 +67,6 @@ async def _source_host(step: Step, env: Environment) -> str:
     why = "resolves to another server" if is_same is False else "is unreachable"
     await env.journal.note(
         f"{step.instance} is pointed to {step.source.hostname}, because the registered name {named} {why}; "
-        f"remove it with `orchestray -c deregister-hostname-unresolve -i {step.source}`"
+        f"remove it with {Command('deregister-hostname-unresolve', step.source)}"
     )
     return step.source.hostname

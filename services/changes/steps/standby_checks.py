@@ -17,6 +17,7 @@ from services.changes.steps.external_channels import (
 )
 from services.changes.steps.external_sources import connect_to_source, external_account, external_status
 from services.changes.steps.relay_logs import executed_on, parse_set, read_position, retrieved_by
+from services.model.advice import Command
 from services.model.external_channel import ExternalChannel
 from services.model.gtid_text import format_gtids
 from services.model.transactions import TransactionSet
@@ -74,7 +75,7 @@ async def compare_with_sources(step: Step, env: Environment, *, dry_run: bool) -
             found = await _compare(step, env, channel)
         notes += filter(None, (*found.notes, found.objection))
         if found.objection and not options.is_forced and not (dry_run and found.is_catching_up):
-            force = f"`orchestray -c promote-standby -i {step.instance} --force`"
+            force = str(Command("promote-standby", step.instance, "--force"))
             raise StepFailedError(step, "; ".join((*notes, f"to promote it anyway, run {force}")))
     return notes
 

@@ -11,6 +11,7 @@ from itertools import chain
 
 from services.analysis.binlog_sources import why_log_differs
 from services.analysis.readers import RETIRED_READER, ReadState, ReadVerdicts
+from services.model.advice import Command
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.model.topology.lookup import short_name_key
@@ -51,12 +52,12 @@ def agent_check_response(
         # Without a reply, a restarted HAProxy would route reads to it.
         return "down #retired" if readers[key] == RETIRED_READER else ""
     if cluster is None:
-        raise AgentRequestError(f"unknown server {key}: use the name shown by `orchestray -c all-instances`")
+        raise AgentRequestError(f"unknown server {key}: use the name shown by {Command('all-instances')}")
     named = next(
         (other for other in chain([cluster], topology.clusters) if _has_alias_or_id(other, alias)), None
     )
     if named is None:
-        raise AgentRequestError(f"no cluster has the alias or id {alias}: see `orchestray -c clusters-alias`")
+        raise AgentRequestError(f"no cluster has the alias or id {alias}: see {Command('clusters-alias')}")
     server = topology.instances[key]
     announced = writers.get(named.id) if writers else None
     if role != "writer":

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from services.cluster_record.lost_data import extra_writes_from
 from services.cluster_record.write_gate import WriteDecision
+from services.model.advice import Command
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
@@ -295,7 +296,7 @@ def _consequences(
     if not chosen.instance.log_replica_updates_enabled:
         yield from (f"{key} is left behind: {why}" for key, why in followers.lost.items())
     if followers.repointed and is_offline(chosen.instance):
-        restart = "`orchestray -c restart-replica -i REPLICA --force`"
+        restart = str(Command("restart-replica", options="-i REPLICA --force"))
         yield f"its replicas connect at their next attempt once offline_mode is OFF, or after {restart}"
     known = len(frozen.reachable) + len(frozen.unreachable)
     unlisted = 0 if failed.is_unlisted_new else failed.unlisted_replicas

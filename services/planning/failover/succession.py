@@ -94,7 +94,7 @@ class SuccessionCheck:
         gate = self._ask_gate(best)  # applies even if a hook will make the successor writable
         if not gate.is_granted and not self._is_standby(best):
             return Refusal(
-                cause=Cause(RefusalCode.WRITE_GATE, gate.objections[0].text), way=gate.objections[0].fix
+                cause=Cause(RefusalCode.WRITE_GATE, gate.objections[0].cause), way=gate.objections[0].fix
             )
         return None if isinstance(best.has, LogPrefix) else self._check_data(best)
 

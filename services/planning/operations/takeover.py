@@ -13,7 +13,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from services.cluster_record.leftover_channels import leftover_channel_advice
-from services.cluster_record.write_gate import Condition, WriteDecision, WriteReason, write_gate
+from services.cluster_record.write_gate import WriteDecision, WriteReason, write_gate
+from services.model.advice import Command
+from services.model.advice_kinds import AdviceKind
 from services.model.binlog_gap import updates_variable
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
@@ -164,9 +166,9 @@ def _plan_for(
 ) -> Plan | Refusal:
     gate = write_gate(WriteReason.TAKEOVER, chosen, master, instances, override=True)
     # A group is never set read-only, so it would keep accepting writes alongside the new master.
-    if group := next((item for item in gate.objections if item.condition is Condition.NO_GROUP), None):
+    if group := next((item for item in gate.objections if item.kind is AdviceKind.NO_GROUP), None):
         return Refusal.because(
-            f"{chosen.key} cannot take over: {group.text}; change the writer within the group instead"
+            f"{chosen.key} cannot take over: {group.cause}; change the writer within the group instead"
         )
     unrouted = why_unrouted(chosen)
     if unrouted and not (policy.forced or policy.accepts_loss):
@@ -182,7 +184,7 @@ def _plan_for(
     if dependent and not policy.forced:
         return Refusal.because(
             f"{chosen.key} {why_logs_needed(chosen, dependent)}: enable it and restart {chosen.key}, or run "
-            f"`orchestray -c force-master-takeover -i {master.key} -d {chosen.key}`"
+            f"{Command('force-master-takeover', master.key, other=chosen.key)}"
         )
     skipped = cut_off_reasons(chosen, starved)
     for sibling in siblings:
@@ -190,13 +192,13 @@ def _plan_for(
             skipped[sibling.key] = (
                 f"it stays a replica of {master.key}, because {updates_variable(chosen)} is OFF on "
                 f"{chosen.key}: once it has caught up, run "
-                f"`orchestray -c relocate -i {sibling.key} -d {chosen.key}`"
+                f"{Command('relocate', sibling.key, other=chosen.key)}"
             )
         elif why := "" if sibling.is_downtimed else _why_cannot_move(sibling, chosen, policy):
             if not policy.forced and not _is_side_replica(sibling, master):
                 return Refusal.because(
                     f"{sibling.key} cannot replicate from {chosen.key}: {why}; downtime it to skip it "
-                    f"(`orchestray -c begin-downtime -i {sibling.key} -r takeover`)"
+                    f"({Command('begin-downtime', sibling.key, '-r takeover')})"
                 )
             skipped[sibling.key] = f"it stays a replica of {master.key}: {why}"
     check = why_cannot_follow if chosen.log_replica_updates_enabled else why_cannot_follow_successor

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
+from services.model.advice import Command
 from services.model.gtid_text import format_gtids, parse_gtids
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import name_list, pluralize
@@ -280,7 +281,7 @@ def _check_not_paused(facts: DeleteFacts) -> str:
         return "; ".join(facts.pauses)
     if facts.running_rebuilds >= facts.max_rebuilds:
         limit = f"RebuildConcurrencyMax ({facts.max_rebuilds}) is reached"
-        return f"waiting for another rebuild: {limit} (list them with `orchestray -c operations`)"
+        return f"waiting for another rebuild: {limit} (list them with {Command('operations')})"
     return ""
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from services.model.advice import Command
 from services.model.binlog_gap import updates_variable
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
 from services.model.versions import Version
@@ -49,7 +50,7 @@ def boot_notes(master: ServerSetup, goal: SetupGoal) -> Iterator[str]:
     yield f"check cannot read option files: writes stay protected after a restart only with {lines}"
     if not (goal.is_managed or goal.reopens_master or master.boots_writable):
         yield (
-            f"if {key} restarts read-only, it stays so until you run `orchestray -c set-writeable -i {key}`; "
+            f"if {key} restarts read-only, it stays so until you run {Command('set-writeable', key)}; "
             "a DurabilityPolicy or RecoverNonWriteableMaster would do that"
         )
     if _truncates_by_role(master) and not master.boots_writable:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
@@ -337,7 +338,7 @@ class _Planner:
         master = self._master
         is_reopened = self._goal.reopens_master and not master.instance.external_channels
         if not is_reopened and not master.instance.read_only:
-            yield "after each restart of the master, run `orchestray -c set-writeable -i MASTER`"
+            yield f"after each restart of the master, run {Command('set-writeable', options='-i MASTER')}"
         if self._sets_semi_sync:
             names = master.source_names.source_enabled
             if master.instance.is_mariadb:

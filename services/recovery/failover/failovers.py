@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from services.analysis import ReplicationAnalysis
-from services.analysis.no_recovery_reasons import NoRecoveryReason, observe_only_reason
+from services.analysis.no_recovery_reasons import observe_only_reason
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
 from services.changes.runner import ActiveChange
+from services.model.advice import Advice
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, Recovery
@@ -36,7 +37,7 @@ class Failovers:
 
     def start_if_allowed(
         self, view: ClusterView, finding: ReplicationAnalysis, lease: LeaderLease
-    ) -> NoRecoveryReason | None:
+    ) -> Advice | None:
         """Start a failover, or return why it cannot start. Return None if it is started or running."""
         context, locks, key = self._context, self._runner.locks, finding.analyzed_instance_key
         preconditions = context.recovery.preconditions
@@ -57,7 +58,7 @@ class Failovers:
             Failover(context, view, finding, RecoveryRequest(automatic=True), lease).start(lease)
         return why
 
-    def _observe_only_reason(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
+    def _observe_only_reason(self, view: ClusterView, key: InstanceKey) -> Advice | None:
         if not self._runner.observes_only:
             return None
         master = view.instance(key) or Instance(key=key)

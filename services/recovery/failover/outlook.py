@@ -12,7 +12,6 @@ from enum import Enum
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.no_recovery_reasons import (
     OBSERVING,
-    NoRecoveryReason,
     blocked_by,
     recoveries_disabled_reason,
 )
@@ -21,9 +20,10 @@ from services.analysis.supposed_death import finding_if_dead
 from services.cluster_record.updates import stray_members
 from services.config import Settings, hold_down_milliseconds, settings_for
 from services.model.advice import Advice
+from services.model.advice_kinds import NODE_FAULTS, AdviceKind
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.node_fault import LOGIN, NO_LEADER, STORE, NodeFault
+from services.model.node_fault import NodeFault
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, Recovery
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import Cluster, Topology
@@ -49,7 +49,7 @@ class Obstacle:
     """An obstacle to a recovery. ``until`` is the time at which it expires, or "" if it does not expire."""
 
     effect: Effect
-    why: NoRecoveryReason
+    why: Advice
     until: str = ""
 
 
@@ -106,12 +106,12 @@ class Outlook:
         return decided.successor if isinstance(decided, FailoverPlan) else NO_KEY
 
     @property
-    def prevented_by(self) -> tuple[NoRecoveryReason, ...]:
+    def prevented_by(self) -> tuple[Advice, ...]:
         return tuple(obstacle.why for obstacle in self.hindrances if obstacle.effect is Effect.PREVENTS)
 
     @property
-    def node_fault(self) -> NoRecoveryReason | None:
-        return next((why for why in self.prevented_by if why.kind in (LOGIN, STORE, NO_LEADER)), None)
+    def node_fault(self) -> Advice | None:
+        return next((why for why in self.prevented_by if why.kind in NODE_FAULTS), None)
 
     @property
     def survival(self) -> tuple[OutagePrediction, ...]:
@@ -119,7 +119,7 @@ class Outlook:
 
         def adjust(case: OutagePrediction) -> OutagePrediction:
             if case.outcome is Outcome.FAILOVER and (reasons := self.prevented_by):
-                return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].text, fix=reasons[0].fix)
+                return replace(case, outcome=Outcome.NEEDS_HUMAN, detail=reasons[0].cause, fix=reasons[0].fix)
             return without_node(while_paused(case) if self.is_healing_paused else case, self.beside_node)
 
         return tuple(map(adjust, self.supposed.survival))
@@ -130,7 +130,9 @@ def simulate_master_failure(cluster: Cluster, topology: Topology, settings: Sett
     settings = settings_for(settings, cluster.name, cluster.alias)
     master = topology.instances.get(cluster.master_key)
     if master is None:
-        why = NoRecoveryReason("unknown", f"{cluster.master_key} is known only as the source of its replicas")
+        why = Advice(
+            f"{cluster.master_key} is known only as the source of its replicas", kind=AdviceKind.UNKNOWN
+        )
         obstacles = (Obstacle(Effect.PREVENTS, why),)
         return FailurePrediction(
             cluster=cluster, master=None, finding=None, rehearsal=None, lasting=obstacles
@@ -174,7 +176,9 @@ def build_outlook(supposed: FailurePrediction, settings: Settings, holding: Reco
     ]
     for reason in holding.not_acted_upon.get(supposed.cluster.master_key, ()):
         if not any(_is_same_reason(reason, obstacle) for obstacle in obstacles):
-            obstacles.append(Obstacle(Effect.DELAYS, NoRecoveryReason("now", reason.cause, reason.fix)))
+            obstacles.append(
+                Obstacle(Effect.DELAYS, Advice(reason.cause, reason.fix, kind=AdviceKind.CURRENT_DELAY))
+            )
     order, master = list(Effect), supposed.master
     is_off = holding.enabled is False or any(
         switch.cluster_id in ("", supposed.cluster.id) for switch in holding.off
@@ -191,21 +195,21 @@ def build_outlook(supposed: FailurePrediction, settings: Settings, holding: Reco
 
 def _is_same_reason(reason: Advice, obstacle: Obstacle) -> bool:
     """Return whether a finding's reason only repeats an obstacle. A current delay is not a repetition."""
-    if reason.kind:
+    if reason.kind is not AdviceKind.NONE:
         return obstacle.effect is Effect.PREVENTS and reason.kind == obstacle.why.kind
-    return reason.cause == obstacle.why.text  # missing evidence, which the analysis reports without a kind
+    return reason.cause == obstacle.why.cause  # missing evidence, which the analysis reports without a kind
 
 
 def _node_blocks(cluster: Cluster, holding: RecoveryBlockers) -> Iterator[Obstacle]:
     for fault in holding.faults:
         if not fault.servers or not fault.servers.isdisjoint(cluster.instance_keys):
-            yield Obstacle(Effect.PREVENTS, NoRecoveryReason(fault.kind, fault.cause, fault.fix))
+            yield Obstacle(Effect.PREVENTS, fault)
     if not holding.acting:
         fix = "see `Error` and `Warnings` of /api/health on each node"
-        yield Obstacle(Effect.PREVENTS, NoRecoveryReason(NO_LEADER, "there is no leader", fix))
+        yield Obstacle(Effect.PREVENTS, Advice("there is no leader", fix, kind=AdviceKind.NO_LEADER))
     if holding.store_error and not holding.is_follower:
         text = f"the store cannot be read, and a recovery cannot start without it: {holding.store_error}"
-        yield Obstacle(Effect.PREVENTS, NoRecoveryReason(STORE, text))
+        yield Obstacle(Effect.PREVENTS, Advice(text, kind=AdviceKind.STORE))
 
 
 def _cluster_blocks(
@@ -224,7 +228,7 @@ def _cluster_blocks(
         if recovery.is_running and is_of_cluster:
             what = recovery.type if recovery.recovery_type == OPERATION else "a recovery"
             text = f"{what} of the cluster has been running since {recovery.recovery_start_timestamp}"
-            yield Obstacle(Effect.DELAYS, NoRecoveryReason("busy", text))
+            yield Obstacle(Effect.DELAYS, Advice(text, kind=AdviceKind.BUSY))
         elif recovery.recovery_type == NOT_MASTER_RECOVERY:
             continue  # a repair does not block a master failover
         elif not recovery.is_running and (is_of_cluster or recovery.successor_key == cluster.master_key):
@@ -239,22 +243,22 @@ def _topology_obstacles(
     settings: Settings,
 ) -> Iterator[Obstacle]:
     if not replicas:
-        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("replicas", f"{master.key} has no replicas"))
+        yield Obstacle(Effect.PREVENTS, Advice(f"{master.key} has no replicas", kind=AdviceKind.REPLICAS))
         return
     if finding is None:
         text = f"a failure of {master.key} would be ignored, because RecoveryIgnoreHostnameFilters matches it"
-        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("ignored", text, "remove the entry and reload"))
+        yield Obstacle(Effect.PREVENTS, Advice(text, "remove the entry and reload", kind=AdviceKind.IGNORED))
     elif finding.analysis not in RECOVERED_CODES and finding.recovery is not RecoveryKind.DEAD_CO_MASTER:
         text = f"{finding.analysis.value} is only reported, and does not trigger a recovery"
-        yield Obstacle(Effect.PREVENTS, NoRecoveryReason("kind", text))
+        yield Obstacle(Effect.PREVENTS, Advice(text, kind=AdviceKind.ONLY_REPORTED))
     else:
         for reason in () if cluster.is_fragment else finding.obstacles:
-            yield Obstacle(Effect.PREVENTS, NoRecoveryReason("evidence", reason.cause, reason.fix))
+            yield Obstacle(Effect.PREVENTS, Advice(reason.cause, reason.fix, kind=AdviceKind.EVIDENCE))
     yield from _delays(cluster, master, replicas, settings)
     for server in replicas:
         if server.lacking_privileges:
             text = f"failover may fail on {server.key}: the account lacks {server.lacking_privileges}"
-            yield Obstacle(Effect.ENDANGERS, NoRecoveryReason("privileges", text, server.missing_grant))
+            yield Obstacle(Effect.ENDANGERS, Advice(text, server.missing_grant, kind=AdviceKind.PRIVILEGES))
 
 
 def _delays(
@@ -268,11 +272,11 @@ def _delays(
     )
     if milliseconds:
         text = f"the failure must last {milliseconds} ms (FailureHoldDownMilliseconds)"
-        yield Obstacle(Effect.DELAYS, NoRecoveryReason("hold-down", text))
+        yield Obstacle(Effect.DELAYS, Advice(text, kind=AdviceKind.HOLD_DOWN))
     seconds = settings.AheadReplicaWaitSeconds
     if seconds and (ahead := find_ahead_replicas(master, replicas)):
         names = ", ".join(f"{replica.key} ({replica.what})" for replica in ahead)
         text = f"a failover waits up to {seconds} s for unreachable replicas that are ahead: {names}"
         yield Obstacle(
-            Effect.DELAYS, NoRecoveryReason("ahead", text, "start them, or set AheadReplicaWaitSeconds")
+            Effect.DELAYS, Advice(text, "start them, or set AheadReplicaWaitSeconds", kind=AdviceKind.AHEAD)
         )

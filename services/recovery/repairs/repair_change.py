@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.change import ChangeRun, Conclusion, Registration
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
@@ -17,6 +16,8 @@ from services.changes.failed_reconnects import with_failed_reconnects
 from services.changes.operation_run import OperationRun
 from services.changes.results import ChangeResult
 from services.host.times import utc_now
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, JournalEntry
 from services.model.topology.aliases import LOST_IN_RECOVERY
@@ -31,7 +32,7 @@ from services.recovery.start_queue import Urgency
 from services.registrations.own_downtimes import begin_downtime
 from services.store.errors import StoreError
 
-MASTER_FIRST = NoRecoveryReason("master", "the cluster's master must be recovered first", is_news=False)
+MASTER_FIRST = Advice("the cluster's master must be recovered first", is_news=False, kind=AdviceKind.MASTER)
 _ROUNDS_MAX = 20
 
 

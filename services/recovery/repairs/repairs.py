@@ -9,11 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
-from services.analysis.no_recovery_reasons import NoRecoveryReason, observe_only_reason
+from services.analysis.no_recovery_reasons import observe_only_reason
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.changes.runner import ActiveChange
 from services.config import EffectiveSettings
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.durability_policy import is_pending_writable
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import WriteState
@@ -28,17 +30,19 @@ from services.recovery.repairs.repair_change import (
     master_has_failed,
 )
 
-_NO_ID = NoRecoveryReason("identity", "the cluster has no id yet", is_news=False)
+_NO_ID = Advice("the cluster has no id yet", is_news=False, kind=AdviceKind.IDENTITY)
 _PRIORITIES_SECONDS = 2.0
-_PRIORITIES = NoRecoveryReason(
-    "priorities", "waiting for the result of DetectSemiSyncEnforcedQuery on each replica", is_news=False
+_PRIORITIES = Advice(
+    "waiting for the result of DetectSemiSyncEnforcedQuery on each replica",
+    is_news=False,
+    kind=AdviceKind.PRIORITIES,
 )
 """Priorities are read just after the first poll. Waiting is safe: extra semi-sync replicas block nothing."""
 _SWITCH_SECONDS = 3.0
-_SWITCH = NoRecoveryReason(
-    "switchover",
+_SWITCH = Advice(
     f"it was set read-only; waiting {_SWITCH_SECONDS:g} s, in case a manual switchover has begun",
     is_news=False,
+    kind=AdviceKind.SWITCHOVER,
 )
 
 
@@ -52,7 +56,7 @@ class Repairs:
 
     def start_if_allowed(
         self, view: ClusterView, finding: ReplicationAnalysis, lease: LeaderLease
-    ) -> NoRecoveryReason | None:
+    ) -> Advice | None:
         """Start a repair, or return why it cannot start. Return None if it is started or running."""
         if self._running(view, finding) is not None:
             return None
@@ -61,7 +65,7 @@ class Repairs:
             self._start(view, finding, RecoveryRequest(automatic=True), lease)
         return why
 
-    def _why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _why_not(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         if not view.cluster.id:
             return _NO_ID
         if master_has_failed(view):
@@ -77,17 +81,17 @@ class Repairs:
         if why is not None:
             return why
         if lock := self._runner.locks.preemptible_lock(view.cluster.id):
-            return NoRecoveryReason("held", str(lock), is_news=False)
+            return Advice(str(lock), is_news=False, kind=AdviceKind.HELD)
         if not self._runner.locks.is_free(view.cluster.id, RepairChange.state):
             return MASTER_FIRST
         return self._no_work_reason(view, finding)
 
-    def _priorities_pending_reason(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _priorities_pending_reason(self, finding: ReplicationAnalysis) -> Advice | None:
         lasted = self._preconditions.failure_duration(finding.analyzed_instance_key)
         is_early = finding.recovery is RecoveryKind.EXACT_SEMI_SYNC and lasted < _PRIORITIES_SECONDS
         return _PRIORITIES if is_early else None
 
-    def _switchover_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _switchover_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         """Let a switchover script finish: undoing its first step would leave two writable servers."""
         master = view.instance(finding.analyzed_instance_key)
         if master is None or finding.recovery is not RecoveryKind.SET_WRITEABLE:
@@ -96,16 +100,16 @@ class Repairs:
         is_early = self._preconditions.failure_duration(master.key) < _SWITCH_SECONDS
         return _SWITCH if was_set_read_only and is_early else None
 
-    def _no_work_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def _no_work_reason(self, view: ClusterView, finding: ReplicationAnalysis) -> Advice | None:
         """Return a reason if there is nothing to do, or only work that the last attempt could not do."""
         key = finding.analyzed_instance_key
         plan = plan_repair(finding, self._runner.settings_of(view), frozenset(), view)
         if plan.steps:
             return observe_only_reason(plan.summary) if self._runner.observes_only else None
         if not plan.left_out or self._runner.observes_only:
-            return NoRecoveryReason("done", "there are no replicas left to move", is_news=False)
+            return Advice("there are no replicas left to move", is_news=False, kind=AdviceKind.DONE)
         left = describe_lost_replicas(plan.left_out.items())
-        return NoRecoveryReason("left", left) if self._left.get(key) == left else None
+        return Advice(left, kind=AdviceKind.LEFT) if self._left.get(key) == left else None
 
     def _running(self, view: ClusterView, finding: ReplicationAnalysis) -> ActiveChange | None:
         active = self._runner.active(view.cluster.id)
@@ -146,7 +150,7 @@ class Repairs:
 
 def _durability_policy_reason(
     view: ClusterView, finding: ReplicationAnalysis, settings: EffectiveSettings
-) -> NoRecoveryReason | None:
+) -> Advice | None:
     """Return a reason if ``DurabilityPolicy`` covers the repair. It enables semi-sync before writes."""
     master = view.instance(finding.analyzed_instance_key)
     is_included = finding.recovery in (RecoveryKind.LOCKED_SEMI_SYNC, RecoveryKind.EXACT_SEMI_SYNC) or (
@@ -155,14 +159,16 @@ def _durability_policy_reason(
     if settings.DurabilityPolicy == "unmanaged" or not is_included:
         return None
     text = f"this is handled by DurabilityPolicy (OnLastReplicaLost is {settings.OnLastReplicaLost})"
-    return NoRecoveryReason("policy", text, is_news=False)
+    return Advice(text, is_news=False, kind=AdviceKind.POLICY)
 
 
-def _disabled_reason(finding: ReplicationAnalysis, settings: EffectiveSettings) -> NoRecoveryReason | None:
+def _disabled_reason(finding: ReplicationAnalysis, settings: EffectiveSettings) -> Advice | None:
     """Return a reason if this repair is disabled. Other kinds have filters, or are detected only if on."""
     is_on = settings.RecoverLockedSemiSyncMaster or settings.EnforceExactSemiSyncReplicas
     if finding.recovery is not RecoveryKind.LOCKED_SEMI_SYNC or is_on:
         return None
-    return NoRecoveryReason(
-        "switch", "RecoverLockedSemiSyncMaster is false", "set it to true and reload the configuration"
+    return Advice(
+        "RecoverLockedSemiSyncMaster is false",
+        "set it to true and reload the configuration",
+        kind=AdviceKind.SWITCH,
     )

@@ -24,11 +24,12 @@ from services.analysis import (
     ReplicationAnalysis,
     tally_votes,
 )
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_view import ClusterView
 from services.config import Settings
 from services.host import round_trips
 from services.host.tasks import TaskSet
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
 from services.policies.polling import login
 from services.recovery.silent_master.own_view import (
@@ -48,8 +49,10 @@ before the slower witness test."""
 _BACKOFF_SECONDS = (1.0, 60.0)
 _PROMOTES = frozenset({RecoveryKind.DEAD_MASTER, RecoveryKind.DEAD_CO_MASTER})
 _DISPUTED = AnalysisCode.DISPUTED_MASTER
-_DISPUTED_BEFORE = NoRecoveryReason(
-    "disputed", "a majority of the raft members did not confirm the failure at the last check", is_news=False
+_DISPUTED_BEFORE = Advice(
+    "a majority of the raft members did not confirm the failure at the last check",
+    is_news=False,
+    kind=AdviceKind.DISPUTED,
 )
 _log = structlog.get_logger(__name__)
 
@@ -130,7 +133,7 @@ class FailureQuorum:
             finding for finding in findings if not (finding.actionable and self.requires_quorum(finding))
         )
 
-    def why_not(self, finding: ReplicationAnalysis) -> NoRecoveryReason | None:
+    def why_not(self, finding: ReplicationAnalysis) -> Advice | None:
         """Return why the members cannot be queried about this failure yet, or None if they can."""
         key = finding.analyzed_instance_key
         if not self.requires_quorum(finding) or self._is_due(key):

@@ -6,18 +6,21 @@ import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
 
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.changes.cluster_states import State
 from services.changes.cluster_view import ClusterView
 from services.config import settings_for
 from services.host.tasks import TaskSet
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.mysql.protocol.last_addresses import remember_server
 from services.recovery.silent_master.silence import SilenceContext, SilentMasterWatch
 
-_WAS_ALIVE = NoRecoveryReason(
-    "silent", "it was reachable a moment ago, so its replicas will test it again first", is_news=False
+_WAS_ALIVE = Advice(
+    "it was reachable a moment ago, so its replicas will test it again first",
+    is_news=False,
+    kind=AdviceKind.SILENT,
 )
 
 
@@ -54,7 +57,7 @@ class SilentMasters:
         if cluster_id in self._silences:
             self._silences.pop(cluster_id).is_over = True
 
-    def why_not(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
+    def why_not(self, view: ClusterView, key: InstanceKey) -> Advice | None:
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
         if (
             master is None
@@ -64,9 +67,9 @@ class SilentMasters:
             return None
         settings = settings_for(self._context.settings(), view.cluster.name, view.cluster.alias)
         text = f"UnresponsiveMasterSeconds ({settings.UnresponsiveMasterSeconds} s) has not elapsed yet"
-        return NoRecoveryReason("silent", text, is_news=False)
+        return Advice(text, is_news=False, kind=AdviceKind.SILENT)
 
-    def why_test_first(self, view: ClusterView, key: InstanceKey) -> NoRecoveryReason | None:
+    def why_test_first(self, view: ClusterView, key: InstanceKey) -> Advice | None:
         """Return why a witness test must precede the failover. It cannot start while an operation runs."""
         master, silence = view.instance(key), self._silences.get(view.cluster.id)
         is_due = silence is not None and silence.awaits_witness_test

@@ -12,6 +12,7 @@ from unittest.mock import patch
 from services.analysis import evidence, report
 from services.changes import cluster_states
 from services.changes.failover import failover_run
+from services.model.advice_kinds import AdviceKind
 from services.planning import candidates
 from services.planning.failover import failover_plan
 from services.planning.plan import Cause, FailoverPlan, RefusalCode
@@ -115,7 +116,7 @@ MUTANTS: dict[str, tuple[str, tuple[_Patch, ...]]] = {
 
 
 def _is_fragment(why: Any) -> bool:
-    return bool(why.kind == "fragment")
+    return bool(why.kind is AdviceKind.FRAGMENT)
 
 
 async def _no_candidate() -> None:

@@ -1,12 +1,14 @@
 """What a cluster's verdict says, what it leaves out, and how the log follows it."""
 
 import time
+from collections import Counter
 from dataclasses import replace
 
 import pytest
 
 from services.analysis import AnalysisCode as Code
-from services.analysis.catalog import CATALOG, Severity, severity_of
+from services.analysis.catalog import CATALOG, POLL_TRIGGERS, Severity, severity_of
+from services.analysis.rules import apply_rules
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.keys import InstanceKey
 from services.model.quoted_statements import without_passwords
@@ -25,6 +27,7 @@ from services.node import finding_log
 from services.recovery.failover.outlook import RecoveryBlockers
 from tests.support.findings import commands_in
 from tests.unit.actors.findings_harness import UTC, inventory_with
+from tests.unit.analysis.generated_clusters import generated_clusters
 from tests.unit.analysis.verdicts import (
     ACKS,
     DOWN,
@@ -41,10 +44,20 @@ from tests.unit.planning.builders import LOSSLESS
 
 
 def test_every_code_has_a_row_and_no_new_code_pages_under_released_rules():
-    assert set(CATALOG) == set(Code) - {Code.NO_PROBLEM}
+    assert sorted((*CATALOG, *POLL_TRIGGERS, Code.NO_PROBLEM)) == sorted(Code)
     assert all(
         code.endswith("StructureWarning") for code in list(Code)[list(Code).index(Code.REPLICA_DOWN) :]
     )
+
+
+def test_no_two_rules_report_the_same_finding():
+    seen = set()
+    for seed in range(1500):
+        for cluster in generated_clusters(seed):
+            found = Counter((finding.code, finding.server) for finding in apply_rules(*cluster))
+            assert [identity for identity, count in found.items() if count > 1] == [], f"seed {seed}"
+            seen |= {code for code, _ in found}
+    assert len(seen) > 30
 
 
 @pytest.mark.parametrize(

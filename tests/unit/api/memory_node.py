@@ -15,7 +15,7 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.replication_logins import LoginTest
-from services.model.request_errors import RefusedError
+from services.model.request_errors import PlanChangedError, RefusedError
 from services.model.topology.tree import Cluster, ClusterIdentity, Topology, TreePolicy, derive
 from services.monitoring.measuring.past import ReplicationHistory
 from services.monitoring.measuring.samples import Samples
@@ -24,7 +24,7 @@ from services.node.status import LeaderInfo, NodeIdentity, NodeStatus
 from services.planning.operations.kinds import plan_operation
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.result import OperationResult
-from services.planning.plan import Refusal
+from services.planning.plan import PLAN_CHANGED, Refusal
 from services.policies.operations import operation_policy
 from services.registrations.callers import AuditRequest
 from services.registrations.request import Request, RequestContext
@@ -226,7 +226,7 @@ class MemoryNode:
         instances = tuple(self.topology.instances.values())
         plan = plan_operation(request, instances, operation_policy(self.settings, request.name))
         if isinstance(plan, Refusal):
-            raise RefusedError(plan.reason)
+            raise (PlanChangedError if plan.reason is PLAN_CHANGED else RefusedError)(plan.reason)
         return OperationResult(plan=plan, instances=() if dry_run else instances)
 
     async def cancel_operation(self, uid: str, *, caller: str) -> None:

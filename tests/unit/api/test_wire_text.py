@@ -20,7 +20,7 @@ from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.coordinates import BinlogCoordinates
 from services.model.external_channel import ExternalChannel
-from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.model.instance import CheckOutcome, Instance, Predecessor, ThreadState
 from services.model.keys import InstanceKey
 from services.model.memory_tables import MemoryLoss
 from services.model.records.cluster_record import ClusterRecord
@@ -71,6 +71,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     ClusterRecord: st.just(ClusterRecord()),
     ThreadState: st.sampled_from(ThreadState),
     CheckOutcome: st.sampled_from(CheckOutcome),
+    Predecessor | None: st.none(),  # the API does not show it
     CommitWait | None: st.none() | st.builds(CommitWait, st.sampled_from(WaitCause), _WHOLE, _WHOLE),
 }
 

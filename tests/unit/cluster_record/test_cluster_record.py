@@ -5,7 +5,8 @@ import pytest
 from services.analysis import AnalysisCode
 from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.stored_format import decode_record, encode_record
-from services.cluster_record.write_gate import Condition, WriteReason
+from services.cluster_record.write_gate import WriteReason
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import (
     SEMI_SYNC_FIELDS,
@@ -44,7 +45,7 @@ def test_the_replica_of_an_unreachable_member_reveals_its_promotion():
     site.set("m", **BOOTED)
     assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == set()
     site.set("b", "m:1-5 a:1")
-    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {AdviceKind.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("replicas", ["a", "ab"])
@@ -103,7 +104,7 @@ def test_a_promotion_in_place_is_remembered_after_a_restart():
     site.set("a", "m:1-5 a:1", read_only=False, receiver_state=ThreadState.STOPPED)
     site.set("m", **BOOTED)
     site.set("a", **BOOTED)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
     site.set("m", read_only=False)
     site.set("m", read_only=True, started_at=9000)
     assert site.failed_conditions() == set()

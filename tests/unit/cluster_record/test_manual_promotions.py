@@ -9,7 +9,7 @@ import pytest
 from services.analysis.lone_dead_masters import continuation_advice
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
 from services.cluster_record.updates import stray_members
-from services.cluster_record.write_gate import Condition
+from services.model.advice_kinds import AdviceKind
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.records.cluster_record import MemberState
 from services.planning.eligibility import PromotionPolicy
@@ -150,7 +150,7 @@ def test_the_replica_of_a_restored_member_reveals_its_promotion():
     site.kill("m")
     site.set("b", "m:1-5 a:1-2", master_key=key("a"))
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
 
 
 def test_a_poll_from_before_a_takeover_does_not_mark_the_old_master_as_promoted():

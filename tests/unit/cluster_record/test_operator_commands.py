@@ -3,7 +3,7 @@
 import pytest
 
 from services.cluster_record.members import SETTLED_SECONDS
-from services.cluster_record.write_gate import Condition
+from services.model.advice_kinds import AdviceKind
 from services.model.external_channel import ExternalChannel
 from services.model.instance import ThreadState
 from services.model.records.cluster_record import ClusterKind, WriteState
@@ -71,7 +71,7 @@ def test_set_read_only_keeps_a_restarted_master_read_only():
     assert site.failed_conditions() == set()
     site.inventory.set_write_state(key("m"), site.now, is_writable=False)
     site.wait(5)
-    assert site.failed_conditions() == {Condition.ROLE}
+    assert site.failed_conditions() == {AdviceKind.ROLE}
 
 
 def test_a_command_on_a_detached_replica_leaves_the_record_of_its_master_alone():

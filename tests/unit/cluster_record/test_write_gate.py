@@ -9,7 +9,8 @@ from services.analysis import AnalysisCode, RecoveryKind
 from services.analysis.restored_masters import check_write_gate
 from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.outside_promotions import why_cannot_follow_promotion
-from services.cluster_record.write_gate import Condition, WriteReason, write_gate
+from services.cluster_record.write_gate import WriteReason, write_gate
+from services.model.advice_kinds import AdviceKind
 from services.model.cluster import ClusterIdentity
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.durability_policy import DurabilityPolicy
@@ -65,9 +66,9 @@ def test_a_master_that_was_writable_before_a_restart_may_be_made_writable_again(
 def test_a_master_that_a_dba_set_read_only_stays_read_only_after_a_restart():
     site = Site()
     site.set("m", read_only=True)
-    assert site.failed_conditions() == {Condition.ROLE}
+    assert site.failed_conditions() == {AdviceKind.ROLE}
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.ROLE}
+    assert site.failed_conditions() == {AdviceKind.ROLE}
     assert (
         site.failed_conditions(WriteReason.ROLLBACK)
         == site.failed_conditions(WriteReason.READ_ONLY_ROOT)
@@ -79,7 +80,7 @@ def test_a_master_that_a_dba_set_read_only_stays_read_only_after_a_restart():
 
 def test_a_cluster_that_was_never_writable_needs_a_command_or_the_repair():
     site = Site(read_only=True)
-    assert site.failed_conditions() == {Condition.ROLE}
+    assert site.failed_conditions() == {AdviceKind.ROLE}
     assert (
         site.failed_conditions(WriteReason.READ_ONLY_ROOT)
         == site.failed_conditions(WriteReason.REQUEST)
@@ -94,7 +95,7 @@ def test_a_root_without_a_record_is_not_made_writable():
     assert (
         site.failed_conditions(WriteReason.READ_ONLY_ROOT, "a")
         == site.failed_conditions(name="a")
-        == {Condition.ROLE}
+        == {AdviceKind.ROLE}
     )
 
 
@@ -115,7 +116,7 @@ def test_an_intermediate_master_whose_channel_was_reset_is_still_a_replica(was_m
     assert (
         site.failed_conditions(WriteReason.READ_ONLY_ROOT, "a")
         == site.failed_conditions(name="a")
-        == {Condition.ROLE}
+        == {AdviceKind.ROLE}
     )
     assert not site.finding("a").actionable
 
@@ -123,7 +124,7 @@ def test_an_intermediate_master_whose_channel_was_reset_is_still_a_replica(was_m
 def test_a_promoted_server_that_was_left_detached_is_not_repaired():
     site = Site()
     site.set("m", read_only=True, master_key=replace(key("c"), hostname="//c"))
-    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
+    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {AdviceKind.ROLE}
 
 
 def test_set_writeable_overrides_the_gate_with_a_warning():
@@ -233,7 +234,7 @@ def test_a_master_that_has_lost_data_is_replaced_like_a_dead_master(returned):
     site.kill("m")
     site.set("m", **BOOTED, semi_sync_master_enabled=False, **returned)
     assert all(
-        site.failed_conditions(reason) == {Condition.IDENTITY}
+        site.failed_conditions(reason) == {AdviceKind.IDENTITY_AND_DATA}
         for reason in WriteReason
         if not reason.is_promotion
     )
@@ -248,7 +249,7 @@ def test_data_loss_on_the_master_is_detected_from_the_record_alone():
     site.set("m", "m:1-9")
     site.kill("m")
     site.set("m", "m:1-7", **BOOTED)
-    assert site.failed_conditions() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {AdviceKind.IDENTITY_AND_DATA}
     assert not site.finding().actionable  # no replica has more
 
 
@@ -257,7 +258,7 @@ def test_data_loss_on_the_master_is_detected_from_a_replica_alone():
     site.kill("m")
     site.set("a", "m:1-7")
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {AdviceKind.IDENTITY_AND_DATA}
 
 
 def test_data_loss_is_detected_on_a_mariadb_master_restored_with_another_server_id():
@@ -274,7 +275,7 @@ def test_data_loss_is_detected_on_a_mariadb_master_restored_with_another_server_
     site.kill("m")
     site.set("a", gtid_binlog_state="0-1-7")
     site.set("m", **BOOTED, server_id=10)
-    assert site.failed_conditions() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {AdviceKind.IDENTITY_AND_DATA}
 
 
 def test_errant_transactions_on_a_replica_are_not_data_loss_on_the_master():
@@ -289,7 +290,7 @@ def test_an_unsynced_master_waits_for_an_unreachable_acknowledging_replica():
     site.inventory.set_registered(key("m"), durability=DurabilityRecord(replicas=(key("a"),)))
     site.kill("a")
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {AdviceKind.IDENTITY_AND_DATA}
     site.set("a")
     assert site.failed_conditions() == set()
 
@@ -335,7 +336,7 @@ def test_an_empty_master_that_was_briefly_writable_is_not_made_writable_again():
     site.kill("m")
     site.set("m", "", server_uuid=OTHER_UUID, started_at=3000)
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.IDENTITY}
+    assert site.failed_conditions() == {AdviceKind.IDENTITY_AND_DATA}
     assert isinstance(site.failover(forced=True), FailoverPlan)
 
 
@@ -361,9 +362,11 @@ def test_a_manual_promotion_keeps_the_old_master_read_only_and_blocks_a_failover
     assert refusal.cause.code is RefusalCode.WRITE_GATE and "follow-promotion" in refusal.way
     assert "(exclusivity)" in " ".join(site.failover(forced=True).notes)
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == site.failed_conditions(WriteReason.ROLLBACK) == {Condition.EXCLUSIVITY}
+    assert (
+        site.failed_conditions() == site.failed_conditions(WriteReason.ROLLBACK) == {AdviceKind.EXCLUSIVITY}
+    )
     site.kill("a")
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
     site.set("a")
     assert site.successor() is None
     site.set("b", master_key=key("a"), master_uuid=UUIDS["a"])
@@ -376,7 +379,7 @@ def test_a_manually_promoted_server_still_blocks_after_restarting_read_only():
     site.set("a", "m:1-5 a:1-3", **DETACHED, **BOOTED)
     assert site.failover().cause.code is RefusalCode.WRITE_GATE
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("source", [key("b"), replace(key("m"), hostname="//m")], ids=["ring", "detached"])
@@ -386,7 +389,7 @@ def test_a_manually_promoted_server_still_blocks_in_a_ring_or_when_detached(sour
     site.set("b", "m:1-5 a:1-3", master_key=key("a"), master_uuid=UUIDS["a"])
     site.set("a", "m:1-5 a:1-3", master_key=source, **BOOTED)
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
 
 
 def test_a_manual_promotion_that_keeps_the_replication_channel_also_blocks():
@@ -395,7 +398,7 @@ def test_a_manual_promotion_that_keeps_the_replication_channel_also_blocks():
     site.set("b", read_only=False, receiver_state=ThreadState.STOPPED)
     assert site.failover(designated=key("a")).cause.code is RefusalCode.WRITE_GATE
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
 
 
 def test_a_member_that_has_not_been_polled_yet_keeps_the_master_read_only():
@@ -462,7 +465,9 @@ def test_the_replica_of_a_group_member_is_never_promoted(group):
     )
     site.set("m", **BOOTED, is_galera_node=False, group_state="")  # restarted outside its group
     assert (
-        site.failed_conditions() == site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.NO_GROUP}
+        site.failed_conditions()
+        == site.failed_conditions(WriteReason.READ_ONLY_ROOT)
+        == {AdviceKind.NO_GROUP}
     )
     site.set("m", read_only=False)  # the DBA has dissolved the group
     site.kill("m")
@@ -479,7 +484,7 @@ def test_a_new_primary_does_not_depose_the_old_one():
 
 def test_a_member_that_is_first_seen_outside_its_group_is_not_made_writable():
     assert Site(read_only=True, group_state="OFFLINE").failed_conditions(WriteReason.READ_ONLY_ROOT) == {
-        Condition.NO_GROUP
+        AdviceKind.NO_GROUP
     }
 
 
@@ -497,7 +502,7 @@ def test_a_member_with_unobserved_writes_blocks_even_as_a_replica_of_another_ser
     site.set("b", "m:1-5", **DETACHED, **BOOTED)
     site.set("a", "m:1-5 a:1-3", master_key=key("b"), master_uuid=UUIDS["b"])
     site.set("m", **BOOTED)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("uuid", [UUIDS["a"], OTHER_UUID])
@@ -510,7 +515,7 @@ def test_a_restored_member_still_blocks_if_its_replica_has_its_unobserved_writes
     site.set("m", **BOOTED)
     site.set("a", "m:1-5", server_uuid=uuid, receiver_state=receiver, **BOOTED)
     site.wait(5)
-    assert site.failed_conditions() == {Condition.EXCLUSIVITY}
+    assert site.failed_conditions() == {AdviceKind.EXCLUSIVITY}
 
 
 @pytest.mark.parametrize("is_promoted", [False, True])
@@ -573,7 +578,7 @@ def test_the_record_of_a_master_demoted_by_a_restore_still_detects_other_writers
     site.set("a", **DETACHED, **BOOTED)
     site.set("m", **BOOTED, master_key=key("a"), using_oracle_gtid=True, receiver_state=ThreadState.RUNNING)
     site.set("b", "m:1-5 b:1-3", **DETACHED, read_only=False)
-    assert Condition.EXCLUSIVITY in site.failed_conditions(WriteReason.REQUEST, "a")
+    assert AdviceKind.EXCLUSIVITY in site.failed_conditions(WriteReason.REQUEST, "a")
     assert any(f"follow-promotion -i {key('m')} -d {key('b')}" in text for text in site.finding("a").reasons)
 
 

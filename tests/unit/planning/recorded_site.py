@@ -94,8 +94,7 @@ class Site:
 
     def failed_conditions(self, reason=WriteReason.RESTARTED, name="m"):
         return {
-            objection.condition
-            for objection in check_write_gate(reason, self[name], self.topology).objections
+            objection.kind for objection in check_write_gate(reason, self[name], self.topology).objections
         }
 
     def successor(self, name="m"):

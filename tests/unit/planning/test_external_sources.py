@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from services.cluster_record.stored_format import decode_record, encode_record
-from services.cluster_record.write_gate import Condition, WriteReason
+from services.cluster_record.write_gate import WriteReason
+from services.model.advice_kinds import AdviceKind
 from services.model.durability_policy import DurabilityPolicy
 from services.model.external_channel import ExternalChannel
 from services.model.records.durability_record import DurabilityRecord, Protection
@@ -42,7 +43,7 @@ def test_a_standby_that_restarts_writable_remains_a_standby():
 def test_a_standby_that_loses_its_channel_is_not_made_writable():
     site = Site(external_channels=(CHANNEL,), read_only=True)
     site.set("m", external_channels=())
-    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {Condition.ROLE}
+    assert site.failed_conditions(WriteReason.READ_ONLY_ROOT) == {AdviceKind.ROLE}
     assert "promote-standby" in str(site.finding().reasons) and makes_writable(
         site.request("promote-standby")
     )

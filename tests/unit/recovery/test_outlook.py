@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisCode
-from services.analysis.no_recovery_reasons import NoRecoveryReason
 from services.config import Settings, from_mapping
 from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
@@ -122,7 +122,7 @@ def test_blocks_and_running_operations_hold_back_their_own_cluster_only() -> Non
     outlook = outlook_of(healthy(), replace(NO_BLOCKERS, recoveries=(blocking, running)))
     assert hindrances_of(outlook) == [("prevents", "blocked"), ("delays", "busy")]
     assert outlook.hindrances[0].until == "2099-01-01T00:00:00Z"
-    assert "graceful-master-takeover" in outlook.hindrances[1].why.text
+    assert "graceful-master-takeover" in outlook.hindrances[1].why.cause
     elsewhere = replace(running, analysis_entry=replace(running.analysis_entry, cluster_id="c2"))
     assert hindrances_of(outlook_of(healthy(), replace(NO_BLOCKERS, recoveries=(elsewhere,)))) == []
 
@@ -213,7 +213,7 @@ def test_the_obstacles_to_recovering_a_current_failure_are_listed_once() -> None
     still = snapshot(master(**silent), replica("a", **RUNNING))
     now = {key("m"): [Advice("a:3306 still receives")], key("a"): ["of no interest"]}
     assert hindrances_of(outlook_of(still, replace(NO_BLOCKERS, not_acted_upon=now))) == [("delays", "now")]
-    reworded = NoRecoveryReason("downtime", "in other words").for_finding()
+    reworded = Advice("in other words", kind=AdviceKind.DOWNTIME)
     downtimed = {key("m"): [pickle.loads(pickle.dumps(reworded))]}  # as between actors
     outlook = outlook_of(healthy(is_downtimed=True), replace(NO_BLOCKERS, not_acted_upon=downtimed))
     assert hindrances_of(outlook) == [("prevents", "downtime")], "the same reason is listed once"

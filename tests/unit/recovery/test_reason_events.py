@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
-from services.analysis.no_recovery_reasons import NoRecoveryReason, blocked_by, downtimed
+from services.analysis.no_recovery_reasons import blocked_by, downtimed
 from services.changes.wait_reports import WaitReporter
+from services.model.advice import Advice
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, AnalysisEntry, Recovery
 from services.recovery.reason_events import ReasonEvents
@@ -14,8 +16,8 @@ from tests.support.waiting import wait_until_async
 from tests.unit.recovery.builders import MASTER, REPLICA, view_of
 
 FILTER, DOWNTIME = (
-    NoRecoveryReason("filter", "no filter matches", "add one"),
-    NoRecoveryReason("downtime", "it is downtimed"),
+    Advice("no filter matches", "add one", kind=AdviceKind.FILTER),
+    Advice("it is downtimed", kind=AdviceKind.DOWNTIME),
 )
 
 
@@ -24,7 +26,7 @@ def test_a_reason_is_reported_once_and_again_after_a_change_or_a_new_failure() -
     events = ReasonEvents(lambda _kind, message, _key, _cluster: messages.append(message))
     view = view_of()
     finding = view.findings[0]
-    for why in (FILTER, FILTER, DOWNTIME, FILTER, replace(FILTER, is_news=False)):
+    for why in (FILTER, FILTER, DOWNTIME, FILTER, Advice(FILTER.cause, kind=FILTER.kind, is_news=False)):
         events.report(view, finding, why)
     filter_message = f"DeadMaster of {MASTER} is not recovered: no filter matches: add one"
     assert messages == [
