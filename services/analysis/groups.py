@@ -56,16 +56,18 @@ def offline_member_warning(member: Instance, topology: Topology) -> Advice:
 
 
 def group_findings(
-    member: Instance, topology: Topology, *, has_majority: bool, is_ignored: bool
+    member: Instance, topology: Topology, *, has_majority: bool, is_ignored: bool, is_analysed: bool
 ) -> Iterator[Finding]:
     """Report a member that cannot commit. While a majority can, it is only one server that has failed."""
-    key, state, lost = member.key, member.replication_group_member_state.lower(), lost_quorum_warning(member)
+    key, state = member.key, member.replication_group_member_state.lower()
+    lost = lost_quorum_warning(member) if is_analysed else NO_ADVICE
+    left = offline_member_warning(member, topology) if is_analysed else NO_ADVICE
     if lost and not has_majority:
         yield finding_of(AnalysisCode.GROUP_QUORUM_LOST, key, lost)
     is_known = bool(member.replication_group_name) and as_last_seen(member).is_last_check_valid
     is_offline = is_known and state != "online" and not is_ignored
     offline = Advice(f"{key} is {state or 'not online'} in its group") if is_offline else NO_ADVICE
-    if advice := (has_majority and lost) or offline_member_warning(member, topology) or offline:
+    if advice := (has_majority and lost) or left or offline:
         label = f"group member, {state}" if is_offline else ""
         yield finding_of(AnalysisCode.GROUP_MEMBER_OFFLINE, key, advice, label=label)
 

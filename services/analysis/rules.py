@@ -163,8 +163,13 @@ def _server_findings(
         ):
             yield finding_of(_Code.EXTERNAL_SOURCE, server.key, missing, label="lacks its external channel")
         if is_in_tree and server.last_check_outcome is not CheckOutcome.UNKNOWN:
-            is_ignored = policy.ignores_problems(server.key)
-            yield from group_findings(server, topology, has_majority=has_majority, is_ignored=is_ignored)
+            yield from group_findings(
+                server,
+                topology,
+                has_majority=has_majority,
+                is_ignored=policy.ignores_problems(server.key),
+                is_analysed=not (family.cluster.is_fragment or policy.ignores_hostname(server.key.hostname)),
+            )
         if server.last_check_outcome is CheckOutcome.UNKNOWN or policy.ignores_problems(server.key):
             continue
         if not server.is_last_check_valid:

@@ -196,6 +196,7 @@ class ChangeRunner:
                 return ""
             return (master_before_data_loss(subject) if describe_data_loss(subject, ()) else subject).executed
 
+        kind = AdviceKind.NONE
         async with change.scope():
             recovery = await self._register(change, await change.confirm(), lease)
             active.lock.advance(State.PREPARING)
@@ -205,12 +206,12 @@ class ChangeRunner:
                     await self.settle(change.view)
                     await self._run_pre_hooks(change, run)
                 except ChangeRefusedError as veto:
-                    conclusion = change.vetoed(run, str(veto))
+                    kind, conclusion = veto.kind, change.vetoed(run, str(veto))
                 else:
                     conclusion = await change.execute(run)
                 ended = await self._conclude(run, conclusion)
         if conclusion.refusal:
-            raise ChangeRefusedError(conclusion.refusal)
+            raise ChangeRefusedError(Advice(conclusion.refusal, kind=kind))
         return ended
 
     async def _resume(

@@ -18,7 +18,7 @@ from services.model.instance import CheckOutcome, Instance, Observation, ThreadS
 from services.model.keys import InstanceKey, shared_key
 from services.model.poll_reports import DeltaReport, Report
 from services.model.topology.change_log import ChangeLog
-from services.model.topology.merging import as_promoted, merge, merge_difference
+from services.model.topology.merging import as_master, as_promoted, merge, merge_difference
 from services.model.topology.tree import ClusterIdentity, Topology
 from services.monitoring.analysis_quota import AnalysisQuota
 from services.monitoring.cluster_record_tracker import ClusterRecordTracker
@@ -291,7 +291,7 @@ class Inventory(NamedInstances):
         """Mark a manually promoted server as a master, although it still has a channel to the old one."""
         known = self._instances.get(successor)
         if known is not None and known.master_key == deposed:
-            self._set(as_promoted(known, None))
+            self._set(as_master(known))
 
     def read(
         self, reports: Iterable[tuple[InstanceKey, Report]], *, now: float, utc: str
@@ -453,7 +453,7 @@ class Inventory(NamedInstances):
             identity.master_key == instance.key for identity in self.identities_of(instance.key)
         )
         is_stopped = instance.receiver_state is not ThreadState.RUNNING
-        return as_promoted(instance, None) if is_promoted and is_stopped else instance
+        return as_master(instance) if is_promoted and is_stopped else instance
 
     def _ignore_leftover_channel(self, before: Instance, polled: Instance, now: float) -> Instance:
         if polled.master_key.is_detached and not polled.read_only:

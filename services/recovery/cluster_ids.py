@@ -97,7 +97,7 @@ class ClusterIds:
             del self._tasks[name]
             error = None if done.cancelled() else done.exception()
             if error is not None:
-                self._failed[master] = Advice(str(error), kind=AdviceKind.IDENTITY)
+                self._failed[master] = Advice(str(error) or repr(error), kind=AdviceKind.IDENTITY)
 
         task.add_done_callback(on_done)
         return task

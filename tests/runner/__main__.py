@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.runner.changes import RECORD
+from tests.runner.changes import CONTINUED, RECORD
 from tests.runner.parts import DEFAULT, PARTS, Part
 from tests.runner.passed_parts import PassedParts, Result
 from tests.runner.progress import FAILURES, count_skips, forget_results, read_passed
@@ -160,24 +160,25 @@ def _run_timed(part: Part, pytest_arguments: list[str], passed: PassedParts) -> 
     finally:
         minutes += (time.monotonic() - began) / 60
         timer.write_text(str(minutes), encoding="utf-8")
-    return (
-        Result(commit, round(minutes, 1), len(read_passed(folder)), count_skips(folder))
-        if has_passed
-        else None
-    )
+    count = len(read_passed(folder))
+    if has_passed and not count:
+        with (folder / FAILURES).open("a", encoding="utf-8") as failures:
+            print(f"No test has passed. Skipped: {count_skips(folder)}", file=failures)
+    return Result(commit, round(minutes, 1), count, count_skips(folder)) if has_passed and count else None
 
 
 def _tested_commit(folder: Path, passed: PassedParts) -> str:
     """Forget the results of tests that have changed, and return the commit for which the rest holds.
 
-    After a change to the source, that is still the commit on which the part began.
+    After a change to the source, that is still the commit on which the part began, with a suffix.
     """
     file, checkout = folder / "commit", passed.checkout
     folder.mkdir(parents=True, exist_ok=True)
     commit = file.read_text(encoding="utf-8") if file.exists() else checkout.commit()
     if (changes := checkout.changes_since(commit)) is not None:
         forget_results(folder, cache(lambda test_file: bool(checkout.affecting(changes, [test_file]))))
-        commit = commit if changes.source else checkout.commit()
+        is_mixed = changes.source or commit.endswith(CONTINUED)
+        commit = commit.removesuffix(CONTINUED) + CONTINUED if is_mixed else checkout.commit()
     file.write_text(commit, encoding="utf-8")
     return commit
 

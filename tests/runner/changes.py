@@ -1,4 +1,4 @@
-"""Finds what has changed since a commit, and which tests those changes can affect. Documents affect none."""
+"""Finds what has changed since a commit, and which tests those changes can affect. Documents are ignored."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from pathlib import Path
 
 RECORD = "tests/passed-parts.json"
 MODIFIED = "+modified"
+CONTINUED = "+continued"
 _SOURCE = (
     "actors", "api", "services", "orchestray", "deploy", "scripts", "pyproject.toml", "constraints.txt",
-    "cluster.yaml", "compose.yaml", "Dockerfile",
+    "cluster.yaml", "compose.yaml", "Dockerfile", ".dockerignore",
 )  # fmt: skip
 _GIT_SECONDS = 60
 
@@ -40,7 +41,8 @@ class Checkout:
     def changes_since(self, commit: str) -> Changes | None:
         """Return None if the commit is unknown, or had uncommitted changes."""
         paths = "--", *_SOURCE, "tests", ":(exclude)*.md", f":(exclude){RECORD}"
-        changed = self._git("diff", "--name-only", "--no-renames", "--end-of-options", commit, *paths)
+        first = commit.removesuffix(CONTINUED)
+        changed = self._git("diff", "--name-only", "--no-renames", "--end-of-options", first, *paths)
         new = self._git("ls-files", "--others", "--exclude-standard", *paths)
         if changed is None or new is None:
             return None

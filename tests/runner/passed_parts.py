@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from tests.runner.changes import MODIFIED, RECORD, Checkout
+from tests.runner.changes import CONTINUED, MODIFIED, RECORD, Checkout
 
 
 class Result(msgspec.Struct, frozen=True):
@@ -63,7 +63,7 @@ class PassedParts:
             return Staleness("this checkout lacks that commit", is_older=False)
         changed = changes.source or self.checkout.affecting(changes, test_files)
         if not changed:
-            return None
+            return Staleness("some of its tests ran on other source") if commit.endswith(CONTINUED) else None
         kind = "source" if changes.source else "test"
         what = f"{len(changed)} {kind} files have" if changed[1:] else f"{changed[0]} has"
         return Staleness(f"{what} changed since", is_source=bool(changes.source))

@@ -157,9 +157,19 @@ def test_results_older_than_the_source_fail_unless_they_are_accepted_by_name(
     checkout.failing = ""
     assert checkout.run("--continue") == {"test_members"} and checkout.status == 1
     output = capsys.readouterr().out
-    assert output.count(f" on {checkout.first}, but services/fix.py has changed since") == 2
+    assert output.count(", but services/fix.py has changed since") == 2
+    assert checkout.commits() == {"raft": f"{checkout.first}+continued", "api": checkout.first}
     assert output.endswith("scripts/test --long raft api\n")
     assert [main(["--release", *older]) for older in ([], ["raft"], ["raft", "api"])] == [1, 1, 0]
+    checkout.git("revert", "--no-edit", "HEAD")  # test_members has passed only with the fix
+    assert [main(["--release", *older]) for older in ([], ["raft"])] == [1, 0]
+
+
+def test_a_part_in_which_every_test_is_skipped_has_not_passed(checkout: Checkout, monkeypatch) -> None:
+    monkeypatch.setattr(runner, "run_supervised", lambda _: 0)
+    checkout.run()
+    assert (checkout.status, checkout.commits()) == (1, {})
+    assert "No test has passed" in (checkout.folder / "build" / "raft" / FAILURES).read_text()
 
 
 @pytest.mark.parametrize(

@@ -53,6 +53,20 @@ def without_source(master: Instance) -> Instance:
     return with_fields(master, _NO_SOURCE)
 
 
+def as_master(successor: Instance) -> Instance:
+    """Return a promoted server as a writable master. Its channel may still exist, and keeps its state."""
+    predecessor = Predecessor(successor.master_key, successor.master_server_id)
+    return replace(
+        without_source(successor),
+        predecessor=successor.predecessor or predecessor,
+        read_only=False,
+        super_read_only=False,
+        external_channels=(),
+        binlog_coordinates_stale_seconds=0.0,
+        semi_sync_unbroken=_is_lossless(successor),
+    )
+
+
 def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
     """Return the expected state of a newly promoted server that has not been polled since its promotion.
 
@@ -64,8 +78,7 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
     )
     source, stopped = successor.master_key, ThreadState.STOPPED
     master = replace(
-        without_source(successor),
-        predecessor=successor.predecessor or Predecessor(source, successor.master_server_id),
+        as_master(successor),
         channels=tuple(
             replace(link, receiver_state=stopped, applier_state=stopped)
             if link.master_key == source
@@ -75,7 +88,6 @@ def as_promoted(successor: Instance, failed: Instance | None) -> Instance:
         read_only=is_standby,
         super_read_only=is_standby and successor.super_read_only,
         external_channels=failed.external_channels if failed is not None else (),
-        binlog_coordinates_stale_seconds=0.0,
     )
     if failed is not None and failed.semi_sync_master_enabled:
         master = replace(

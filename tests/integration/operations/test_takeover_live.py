@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 
 from services.changes.errors import ChangeRefusedError
 from services.host.times import utc_now
+from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
 from services.sandbox.binaries import Mysqld
@@ -89,6 +91,21 @@ async def test_a_failing_pre_hook_aborts_the_takeover(
         (recovery,) = await operate.node.recoveries()
         assert (recovery.is_successful, recovery.is_active) == (False, False)
         assert not any(line.startswith("Post") for line in _hook_log_lines(tmp_path))
+
+
+async def test_a_plan_that_changes_during_the_hooks_is_refused_as_changed(shared, tmp_path: Path) -> None:
+    hook = f"touch {tmp_path}/began; until [ -e {tmp_path}/go ]; do sleep 0.05; done"
+    async with _node_with_hooks(shared, tmp_path, PreGracefulTakeoverProcesses=[hook]) as operate:
+        old, new, third = operate.servers
+        shown = (await operate("graceful-master-takeover", old, new.key, dry_run=True)).plan.id
+        takeover = asyncio.ensure_future(operate("graceful-master-takeover", old, new.key, plan=shown))
+        await wait_until_async((tmp_path / "began").exists, 10, lambda: "the hook has not begun")
+        third.execute("STOP REPLICA")
+        third.execute("RESET REPLICA ALL")
+        (tmp_path / "go").touch()
+        with pytest.raises(ChangeRefusedError) as refused:
+            await takeover
+        assert (refused.value.kind, old.variable("read_only")) == (AdviceKind.PLAN_CHANGED, "0")
 
 
 async def test_a_new_master_that_fails_at_once_is_recovered(shared: ReusableTopology, tmp_path: Path) -> None:

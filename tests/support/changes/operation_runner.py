@@ -57,9 +57,10 @@ class OperationRunner:
         argument: str = "",
         force: bool = False,
         dry_run: bool = False,
+        plan: str = "",
     ) -> OperationResult:
         request = OperationRequest(
-            name=name, key=server.key, other=other, argument=argument, force=force, by="somebody"
+            name=name, key=server.key, other=other, argument=argument, force=force, plan=plan, by="somebody"
         )
         view_of = partial(self._view, server.key)
         return await self._operations.run(request, self.node.lease, view_of, dry_run=dry_run)

@@ -50,6 +50,15 @@ def test_every_code_has_a_row_and_no_new_code_pages_under_released_rules():
     )
 
 
+@pytest.mark.parametrize("ignored", [[], [M.hostname]])
+def test_a_lost_quorum_is_reported_unless_the_host_is_left_out_of_the_analysis(ignored):
+    member = master(
+        M, replication_group_name="g", replication_group_member_state="ONLINE", has_group_quorum=False
+    )
+    found = codes(verdict(member, RecoveryIgnoreHostnameFilters=ignored))
+    assert ((Code.GROUP_QUORUM_LOST, M) in found) is not bool(ignored)
+
+
 def test_no_two_rules_report_the_same_finding():
     seen = set()
     for seed in range(1500):

@@ -6,10 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from services.model.channel import Channel, ThreadState
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import InstanceKey
-from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, as_promoted, merge
+from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, as_master, as_promoted, merge
 
 KEY = InstanceKey("db1", 3306)
 LOSSLESS = Instance(
@@ -61,6 +62,14 @@ def test_binlog_stale_time_accumulates_and_resets_when_the_position_moves() -> N
     assert known.binlog_coordinates_stale_seconds == 11.0
     known = merged(known, successful_poll(replace(LOSSLESS, self_coordinates=there)), 112.0)
     assert known.binlog_coordinates_stale_seconds == 0.0
+
+
+def test_a_channel_counts_as_stopped_only_after_our_own_promotion() -> None:
+    old = InstanceKey("db0", 3306)
+    channel = Channel(master_key=old, receiver_state=ThreadState.OTHER)
+    polled = replace(LOSSLESS, master_key=old, channels=(channel,))
+    assert (as_master(polled).is_replica, as_master(polled).channels) == (False, (channel,))
+    assert as_promoted(polled, None).channels[0].receiver_state is ThreadState.STOPPED
 
 
 def test_binlog_stale_time_resets_on_promotion() -> None:
