@@ -77,6 +77,7 @@ def test_a_blocked_host_is_reported_and_its_server_is_not_preferred(binary):
         def show():
             return " ".join(orchestray("show", str(master.key), "-U", cluster.node.url).stdout.split())
 
+        cluster.until(lambda: "would take over" in show())  # the node leads
         shown = cluster.until(lambda: f"blocks the clients on {PROXY}" in (text := show()) and text)
         assert f"{other.key} would take over" in shown
         plan = cluster.client(
