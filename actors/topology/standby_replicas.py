@@ -13,6 +13,7 @@ from services.model.keys import InstanceKey
 from services.model.records.durability_record import NO_RECORD
 from services.model.request_errors import NodeError
 from services.model.topology.tree import Topology
+from services.planning.semi_sync.waiting_commits import may_block_hosts
 
 _CONNECTIONS_MAX = 500
 
@@ -36,8 +37,11 @@ class StandbyReplicas:
         failing: tuple[InstanceKey, ...] = ()
         if values_in_use(settings, "DurabilityPolicy") != {"unmanaged"}:
             masters = [master.key for master in _managed_masters(topology)]
+            # One that has just returned may block this host, and is cleared over that connection.
             failing = tuple(
-                key for key, server in topology.instances.items() if not server.is_last_check_valid
+                key
+                for key, server in topology.instances.items()
+                if not server.is_last_check_valid or may_block_hosts(server)
             )
         wanted = (*masters[:_CONNECTIONS_MAX], *keys[:_CONNECTIONS_MAX])
         if wanted or failing or self._has_sent_any:

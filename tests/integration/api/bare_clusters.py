@@ -59,7 +59,7 @@ def await_writes(client):
 def await_replication(server, client):
     await_writes(client)
     last = max(max(rows) for rows in client.acknowledged.values())
-    wait_until(lambda: server.query("SHOW TABLES IN app"), 60)
+    wait_until(lambda: server.query("SHOW TABLES IN app LIKE 'acknowledged'"), 60)
     wait_until(lambda: server.query(f"SELECT 1 FROM app.acknowledged WHERE id = {last}"), 60)
 
 

@@ -2,6 +2,7 @@
 
 import shutil
 import socket
+import time
 from types import SimpleNamespace
 
 import pymysql
@@ -48,13 +49,24 @@ def is_blocked(server, cluster):
     return False
 
 
+def lasting_sessions(server):
+    """Return the node's sessions, without the brief ones of its operations."""
+
+    def sessions():
+        return {row["Id"] for row in server.query("SHOW PROCESSLIST") if row["User"] == "orchestray"}
+
+    earlier = sessions()
+    time.sleep(1)
+    return earlier & sessions()
+
+
 @pytest.mark.parametrize("node_address", ["127.0.0.1", PROXY])
 def test_a_master_that_returns_from_a_hang_accepts_the_proxy(binary, node_address):
     with firewalled_cluster(
         binary, source_address=node_address, max_connections="151", **HOST_CACHE
     ) as cluster:
         old = cluster.start_node().wait_settled()
-        cluster.until(lambda: sum(row["User"] == "orchestray" for row in old.query("SHOW PROCESSLIST")) > 1)
+        cluster.until(lambda: len(lasting_sessions(old)) > 1)  # the probe's, and the leader's spare one
         old.pause()
         abandon_connections(old)
         cluster.master(cluster.servers[1:])

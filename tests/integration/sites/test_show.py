@@ -46,11 +46,15 @@ def test_a_slow_failover_says_what_it_waits_for(server_binary):
     with self_healing_cluster(server_binary, 1) as cluster:
         master, replica = cluster.servers
         master.execute("CREATE TABLE app.slow (id INT PRIMARY KEY)")
+        cluster.synchronise()
         cluster.start_node(**AS_FOUND, ReasonableReplicationLagSeconds=60)
         await_text(cluster, "would take over")
         with replica.root(120) as client:
             client.query("LOCK TABLES app.slow READ")
             master.execute("INSERT INTO app.slow VALUES (1)")
+            cluster.until(
+                lambda: re.search("Waiting for table .*lock", str(replica.query("SHOW PROCESSLIST")))
+            )
             master.kill()
             shown = await_text(cluster, "the failover is waiting for this step: .*relay log")
             assert shown.returncode == 2
