@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from services.host.ports import free_port
@@ -37,6 +39,8 @@ def test_a_replica_with_a_wrong_report_port_is_listed_once_and_can_be_promoted(
             return listed == [{"Hostname": replica.host, "Port": replica.port}]
 
         wait_until(is_matched, 30, lambda: str(node.instances().keys()))
+        time.sleep(3)  # the address is tried meanwhile, and refuses the connection
+        assert is_matched()
         assert set(node.instances()) == {str(master.key), str(replica.key)}
         assert node.api("clusters") == [str(master.key)]
         assert node.api("replication-analysis") == []

@@ -63,11 +63,12 @@ def clusters(topology: Topology) -> dict[str, list[str]]:
     return {cluster.name: [str(member) for member in cluster.instance_keys] for cluster in topology.clusters}
 
 
-def test_a_replica_in_a_container_is_one_instance_with_the_name_that_it_reports() -> None:
+@pytest.mark.parametrize("tried", [[never_polled("db-2:3306")], []], ids=["unreachable", "dropped"])
+def test_a_replica_in_a_container_is_one_instance_with_the_name_that_it_reports(tried) -> None:
     topology = tree(
         server("localhost:3306", "u1", **listed_replicas(("db-2:3306", "u2"))),
         server("localhost:3307", "u2", "localhost:3306", "u1"),
-        never_polled("db-2:3306"),
+        *tried,
     )
     assert clusters(topology) == {"localhost:3306": ["localhost:3306", "localhost:3307"]}
     assert topology.named(key("db-2:3306")) == key("localhost:3307")
