@@ -131,7 +131,11 @@ def _check_a_pause_during_a_recovery(setup: RaftNodes, pause_hook: PauseHook) ->
     assert _writable(list(topology.replicas)) == [promoted]
     terms = _assert_no_older_term_after_a_newer(list(topology.replicas))
     assert len(terms) == 2, f"the paused one had begun, and the other completed: {terms}"
-    recoveries = [recovery for recovery in new_leader.api("audit-recovery") if recovery["IsSuccessful"]]
+    recoveries = wait_until(  # the outcome is stored after the last change to a server
+        lambda: [recovery for recovery in new_leader.api("audit-recovery") if recovery["IsSuccessful"]],
+        20,
+        setup.diagnostics,
+    )
     assert len(recoveries) == 1
     wait_until(lambda: len(paused.api("audit-recovery")) == len(new_leader.api("audit-recovery")), 10)
 
