@@ -34,14 +34,6 @@ def without_duplicates(
     The keys in ``masters`` are never removed.
     """
     unread = {key for key, instance in known.items() if was_never_polled(instance)}
-    # An address that refuses connections is dropped from the known servers, but its source still lists it.
-    unread |= {
-        InstanceKey(row.hostname, row.port)
-        for source in known.values()
-        if any(key not in known for key in source.replicas)
-        for row in source.registered_replicas
-        if row.hostname and InstanceKey(row.hostname, row.port) not in known
-    }
     if not unread:
         return dict(known)
     readable = {key: instance for key, instance in known.items() if key not in unread}

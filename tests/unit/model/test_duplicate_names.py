@@ -63,12 +63,11 @@ def clusters(topology: Topology) -> dict[str, list[str]]:
     return {cluster.name: [str(member) for member in cluster.instance_keys] for cluster in topology.clusters}
 
 
-@pytest.mark.parametrize("tried", [[never_polled("db-2:3306")], []], ids=["unreachable", "dropped"])
-def test_a_replica_in_a_container_is_one_instance_with_the_name_that_it_reports(tried) -> None:
+def test_a_replica_in_a_container_is_one_instance_with_the_name_that_it_reports() -> None:
     topology = tree(
         server("localhost:3306", "u1", **listed_replicas(("db-2:3306", "u2"))),
         server("localhost:3307", "u2", "localhost:3306", "u1"),
-        *tried,
+        never_polled("db-2:3306"),
     )
     assert clusters(topology) == {"localhost:3306": ["localhost:3306", "localhost:3307"]}
     assert topology.named(key("db-2:3306")) == key("localhost:3307")
@@ -179,3 +178,12 @@ def test_without_a_uuid_duplicates_are_matched_by_server_id_and_host_name() -> N
     assert [
         [str(member.key) for member in group] for group in possible_duplicates([first, *others, second])
     ] == [["a:3306", "b:3306"]]
+
+
+def test_an_address_that_is_not_known_does_not_become_a_name_of_the_replica_that_reports_it() -> None:
+    """It may be that of a retired server, or of one in another cluster, whose option file was copied."""
+    topology = tree(
+        server("db-1:3306", "u1", **listed_replicas(("retired:3306", "u2"))),
+        server("db-2:3306", "u2", "db-1:3306", "u1"),
+    )
+    assert topology.named(key("retired:3306")) == key("retired:3306")
