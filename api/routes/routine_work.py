@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 
 from starlette.responses import Response
@@ -15,6 +16,7 @@ from services.analysis.families import family_of
 from services.changes.patience import patiently
 from services.config import settings_for
 from services.host.times import utc_now, validate_timestamp
+from services.planning.operations.routine_checks import SECOND_POLL_SECONDS, needs_second_poll
 from services.routine import draining
 from services.routine.restart_plans import master_at, restart_plan
 
@@ -39,11 +41,16 @@ async def rolling_restart(call: ToCall, hint: str) -> Response:
         raise BadRequestError(f"since: {error}") from None
     family = family_of(call.topology, call.cluster(hint).master_key)
     master = family.cluster.master_key
-    await patiently(partial(node.poll, master, tuple(server.key for server in family.servers(call.topology))))
+    poll = partial(node.poll, master, tuple(server.key for server in family.servers(call.topology)))
+    await patiently(poll)
     now = utc_now()
     former_master = await master_at(node, family, since) if since else master
     setup = await node.read_setup(master) if call.flag("start") else None
     plan, cluster, topology = await restart_plan(node, master, since, setup)
+    if needs_second_poll(topology.instances[cluster.master_key], (turn.server for turn in plan.turns)):
+        await asyncio.sleep(SECOND_POLL_SECONDS)
+        await patiently(poll)
+        plan, cluster, topology = await restart_plan(node, master, since, setup)
     settings = settings_for(call.settings, cluster.name, cluster.alias)
     reply = restart_plan_to_wire(
         plan,

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from services.cluster_record.lost_data import parse_gtids_for, transactions_on
-from services.model.instance import CheckOutcome, Instance, ThreadState
+from services.cluster_record.unreceived import has_unreceived
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 
@@ -24,7 +23,7 @@ class SilentReceivers:
             if server.seen_at > server.received_at or server.unreceived_seconds
         ]:
             source, seconds = known.get(replica.master_key), 0
-            if source is not None and _is_behind(replica, source):
+            if source is not None and has_unreceived(replica, source):
                 since = before.get(replica.key, 0.0)
                 since = self._behind_since[replica.key] = (
                     since if since >= replica.received_at else max(source.seen_at, replica.received_at)
@@ -32,17 +31,3 @@ class SilentReceivers:
                 seconds = int(replica.seen_at - since) if replica.seen_at - since >= _MIN_SECONDS else 0
             if seconds != replica.unreceived_seconds:
                 inventory.set_registered(replica.key, unreceived_seconds=seconds)
-
-
-def _is_behind(replica: Instance, source: Instance) -> bool:
-    if (
-        replica.read_coordinates == source.self_coordinates
-        or replica.receiver_state is not ThreadState.RUNNING
-    ):
-        return False
-    if not replica.last_check_outcome is source.last_check_outcome is CheckOutcome.OK:
-        return False
-    uses_gtid = replica.using_oracle_gtid or replica.using_mariadb_gtid
-    if uses_gtid and not parse_gtids_for(source, source.executed) - transactions_on(replica, source):
-        return False  # its position may await the next heartbeat
-    return bool(replica.read_coordinates.log_file) and replica.read_coordinates < source.self_coordinates

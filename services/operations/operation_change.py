@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
@@ -33,6 +34,7 @@ from services.operations.takeover_hooks import takeover_hook_context, takeover_h
 from services.planning.operations.kinds import Hooks, OperationKind, kind_of, plan_operation
 from services.planning.operations.request import OperationRequest
 from services.planning.operations.retirement import RETIRE
+from services.planning.operations.routine_checks import SECOND_POLL_SECONDS, needs_second_poll
 from services.planning.plan import Plan, Refusal
 from services.planning.semi_sync.transitions import Transition
 from services.planning.step_kinds import StepKind
@@ -86,7 +88,7 @@ class OperationChange(Change):
 
         A draft is planned again under the lock. Raises ChangeRefusedError only after polling all servers.
         """
-        request, known = self._request, set(polled)
+        request, known, has_waited = self._request, set(polled), False
         while True:
             if self._kind.is_takeover and self.view.cluster.is_fragment:
                 raise ChangeRefusedError(
@@ -98,12 +100,20 @@ class OperationChange(Change):
             plan = plan_operation(request, self._servers, policy)
             needed = set(plan.servers) if is_draft and isinstance(plan, Plan) else self._servers_to_poll(plan)
             if needed <= known:
-                break
+                if has_waited or not self._may_be_refused_too_early(plan):
+                    break
+                has_waited = True
+                await asyncio.sleep(SECOND_POLL_SECONDS)
             known |= needed
             self.view = await self._view_of(tuple(known))
         if isinstance(plan, Refusal):
             raise ChangeRefusedError(plan.reason)
         self.plan, self.successor, self.failures = plan, plan.successor, tuple(plan.left_out.items())
+
+    def _may_be_refused_too_early(self, plan: Plan | Refusal) -> bool:
+        master = self.view.instance(self._request.other)
+        is_refused = self._request.name == RETIRE and isinstance(plan, Refusal)
+        return is_refused and master is not None and needs_second_poll(master, self._servers)
 
     def _servers_to_poll(self, plan: Plan | Refusal) -> set[InstanceKey]:
         """Return the servers to poll for a plan, including the semi-sync servers that decide its safety."""

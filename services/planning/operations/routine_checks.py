@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from services.cluster_record.unreceived import has_unreceived
 from services.model.instance import Instance
 from services.model.plurals import name_list
 from services.planning.eligibility import PromotionPolicy
@@ -12,6 +13,9 @@ from services.planning.failover.survival import Outcome, predict_commits
 from services.planning.frozen_cluster import is_receiving
 from services.planning.semi_sync.planned_stops import must_prepare_stop
 
+SECOND_POLL_SECONDS = 1.0
+"""The time that a replica which seems stalled gets to receive the master's last write."""
+_STALLED_SECONDS = 2.0
 _BACKLOG_BYTES = 256 * 2**20
 """More than a busy master writes between its own poll and that of its replica."""
 
@@ -58,6 +62,14 @@ def absence_of(
     return Absence(note=f"without {replica.key}, writes continue {prediction.detail}")
 
 
+def needs_second_poll(master: Instance, cluster: Iterable[Instance]) -> bool:
+    """Return whether a replica seems stalled, which a job must confirm before it refuses.
+
+    A healthy replica looks the same if the first write after a pause came between its poll and the master's.
+    """
+    return any(_is_stalled(peer, master) and not peer.unreceived_seconds for peer in cluster)
+
+
 def _is_stalled(replica: Instance, master: Instance) -> bool:
     """Return whether a replica counts as connected, but could not acknowledge the next commit soon."""
     read, written = replica.read_coordinates, master.self_coordinates
@@ -67,5 +79,5 @@ def _is_stalled(replica: Instance, master: Instance) -> bool:
     backlog = written.log_pos - (0 if files else read.log_pos)
     if files < 0 or backlog <= 0:
         return False
-    # A position alone proves nothing: the master may have been polled after the replica, and after a pause.
-    return bool(replica.unreceived_seconds) or backlog > _BACKLOG_BYTES or files > 1
+    is_still = bool(replica.received_at) and replica.seen_at - replica.received_at >= _STALLED_SECONDS
+    return (is_still and has_unreceived(replica, master)) or backlog > _BACKLOG_BYTES or files > 1

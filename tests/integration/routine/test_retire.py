@@ -1,12 +1,16 @@
 """Retiring replicas and old masters that are up or down, on real servers."""
 
+import asyncio
 import time
+from dataclasses import replace
 
 import pytest
 
+from services.planning.operations.routine_checks import SECOND_POLL_SECONDS, needs_second_poll
 from tests.integration.routine.routine_jobs import SETTINGS, UNMANAGED
 from tests.support.changes.dba_actions import commit, rows_of, run_command
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.operation_runner import operation_runner
 from tests.support.outside.on_call import on_call
 
 pytestmark = pytest.mark.long
@@ -109,6 +113,31 @@ def test_an_old_master_stays_deposed_and_its_seed_does_not_bring_it_back(server_
         cluster.until(lambda: old.variable("read_only") == "1")
         cluster.node.wait_for_log(f"{old.key} was retired", 30)
         assert not cluster.source_of(old) and rows <= rows_of(old)
+
+
+async def test_a_write_between_the_polls_of_a_replica_and_its_master_causes_no_refusal(
+    server_binary, tmp_path, monkeypatch
+):
+    with self_healing_cluster(server_binary, semi_sync="lossless") as cluster:
+        master, leaving, staying = cluster.servers
+        async with operation_runner(cluster.topology, tmp_path) as operate:
+            poll, views = operate._view, []
+            cluster.synchronise()
+            for pause in (2.5, 0):
+                idle = (await poll(master.key, ())).instance(staying.key)
+                await asyncio.sleep(pause)
+            commit(master, 1)
+            after = await poll(master.key, ())
+            servers = tuple(idle if server.key == idle.key else server for server in after.instances)
+            assert needs_second_poll(after.instance(master.key), servers)
+
+            async def poll_unevenly(key, others):
+                views.append(time.monotonic())
+                is_first = views[-1] - views[0] < SECOND_POLL_SECONDS
+                return replace(after, instances=servers) if is_first else await poll(key, others)
+
+            monkeypatch.setattr(operate, "_view", poll_unevenly)
+            assert (await operate("retire", leaving, master.key, dry_run=True)).plan.steps
 
 
 def test_the_only_replica_that_keeps_up_is_not_retired(server_binary):

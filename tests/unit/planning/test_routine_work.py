@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 
 from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome
 from services.planning.eligibility import PromotionPolicy
 from services.planning.operations.retirement import plan_retirement
 from services.planning.operations.rolling_restart import Action, plan_rolling_restart
-from services.planning.operations.routine_checks import absence_of
+from services.planning.operations.routine_checks import absence_of, needs_second_poll
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Refusal
 from tests.unit.analysis.verdicts import ACKS
@@ -21,6 +22,7 @@ from tests.unit.planning.builders import (
     plan_of,
     reasons,
     replica,
+    transactions,
 )
 
 POLICY = PromotionPolicy()
@@ -41,16 +43,23 @@ def test_groups_and_co_masters_are_refused_by_name(facts, name):
     assert name in plan_retirement(servers[1], servers[0], servers, POLICY).reason
 
 
-@pytest.mark.parametrize("unreceived", [0, 3])
-def test_a_replica_that_was_polled_just_before_a_write_does_not_count_as_stalled(unreceived):
-    writer = master(
-        **LOSSLESS, is_last_check_valid=True, self_coordinates=BinlogCoordinates("log.000001", 900)
-    )
+@pytest.mark.parametrize(
+    ("facts", "is_refused", "is_polled_again"),
+    [
+        pytest.param({}, True, True, id="behind after a pause"),
+        pytest.param({"received_at": 70.0}, False, False, id="has just received"),
+        pytest.param({"unreceived_seconds": 3}, True, False, id="proved silent"),
+        pytest.param({"executed_gtid_set": transactions("m:1-6")}, False, False, id="awaits a heartbeat"),
+    ],
+)
+def test_a_replica_that_seems_stalled_is_polled_again(facts, is_refused, is_polled_again):
+    polled = {"last_check_outcome": CheckOutcome.OK}
+    writer = master("m:1-6", **LOSSLESS, **polled, self_coordinates=BinlogCoordinates("log.000001", 900))
     idle = {"read_coordinates": BinlogCoordinates("log.000001", 500), "received_at": 10.0, "seen_at": 70.0}
-    first, second = (healthy_replica(name, **ACKS) for name in "ab")
-    servers = writer, first, replace(second, **idle, unreceived_seconds=unreceived)
-    refusal = absence_of(first, writer, servers, POLICY).refusal
-    assert "does not keep up" in refusal if unreceived else not refusal
+    first, second = (healthy_replica(name, **ACKS | polled) for name in "ab")
+    servers = writer, first, replace(second, **idle | facts)
+    assert ("does not keep up" in absence_of(first, writer, servers, POLICY).refusal) is is_refused
+    assert needs_second_poll(writer, servers) is is_polled_again
 
 
 def test_replicas_come_before_their_sources_and_done_or_delayed_ones_are_left_out():
