@@ -30,6 +30,7 @@ class Operator:
         self.console = Console(node, site)
         self.is_node_up = False
         self.pauses = 0
+        self.downtimed: set[str] = set()
         self._site, self._node = site, node
         self._postponed: list[str] = []
         self._refused: set[str] = set()
@@ -86,9 +87,13 @@ class Operator:
     def begin_pause(self, words: str) -> bool:
         has_begun = self.run_command(words)
         self.pauses += has_begun
+        if has_begun and words.startswith("begin-downtime"):
+            self.downtimed.add(self._target(words))
         return has_begun
 
     def end_pause(self, words: str) -> None:
+        if words.startswith("end-downtime"):
+            self.downtimed.discard(self._target(words))
         if self.is_node_up:
             succeeded, output = self.run(f"orchestray -c {words}")
             for command in () if succeeded else named_commands(output):

@@ -113,7 +113,9 @@ class WalkTrial:
     def _is_held_back(self, shown: dict) -> bool:
         """Return whether the DBA has downtimed the master, or keeps the clients from it."""
         clients, master = self._site.clients, self._site.name_of(shown["MasterKey"]["Hostname"])
-        return clients.is_idle or shown["State"] == "Downtime" or master in clients.avoided | clients.barred
+        # Any finding takes the place of the state "Downtime".
+        is_downtimed = shown["State"] == "Downtime" or master in self._operator.downtimed
+        return clients.is_idle or is_downtimed or master in clients.avoided | clients.barred
 
     def _is_healed(self, moment: Moment) -> bool:
         return is_protected(moment, is_managed=self._site.walk.is_managed)
