@@ -37,10 +37,12 @@ def follow_plan(report, topology, client):
 @pytest.mark.parametrize(
     ("version", "replicas", "policy"),
     [
-        *((version, 2, "from the plan") for version in ("5.7", "8.0", "9", "mariadb")),
-        *((version, 1, "from the plan") for version in ("5.7", "mariadb")),
-        *((version, 2, "declined") for version in ("5.7", "8.0", "9", "mariadb")),
-        *((version, 2, "beforehand") for version in ("9", "mariadb")),
+        # The tests of `setup` carry out the same plans in more combinations. These check the printed form.
+        ("5.7", 1, "from the plan"),
+        ("8.0", 2, "declined"),
+        ("9", 2, "beforehand"),
+        ("mariadb", 2, "from the plan"),
+        ("mariadb", 2, "declined"),
     ],
 )
 def test_following_the_plan_twice_prepares_a_bare_cluster_without_failed_writes(
