@@ -5,7 +5,7 @@ The rules that need only a server and its replicas have run already, for `servic
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from services.analysis.catalog import CATALOG, Consequence, Severity
 from services.analysis.codes import AnalysisCode, RecoveryKind
@@ -103,14 +103,17 @@ def _writer_findings(
 
 
 def _entry_findings(
-    family: Family, servers: Iterable[Instance], entries: Entries, prospect: Prospect
+    family: Family, servers: Sequence[Instance], entries: Entries, prospect: Prospect
 ) -> Iterator[Finding]:
     """Yield the findings of the entries in the master's tree. Other roots have `detached_findings`."""
     others = {tree.master_key for tree in family.detached}
+    has_co_masters = any(server.is_co_master for server in servers)
     for server in servers:
         if (entry := entries.get(server.key)) is None:
             continue
-        if entry.analysis in CATALOG and entry.analysis not in entry.structure_analysis:
+        # A replaced co-master stays in the tree, and its entry lasts until the next analysis.
+        is_outdated = entry.is_co_master and not has_co_masters
+        if entry.analysis in CATALOG and entry.analysis not in entry.structure_analysis and not is_outdated:
             yield _failure_finding(
                 server, entry, prospect if server.key == family.cluster.master_key else NO_PROSPECT
             )

@@ -4,7 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from services.analysis import AnalysisCode
+from services.analysis import AnalysisCode, AnalysisPolicy
+from services.analysis.catalog import Consequence
+from services.analysis.families import families_of
+from services.analysis.verdict import judge
+from services.model.cluster import ClusterIdentity
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.poll_reports import DeltaReport
 from services.monitoring.transport.report_delays import ReportDelays, with_delay
@@ -31,6 +35,29 @@ def test_a_poll_from_before_a_promotion_does_not_make_the_successor_a_replica_ag
     site.inventory.master_replaced(key("m"), key("a"), site.now)
     report_late(site, "a", 0.5)
     assert not site["a"].is_replica and not site["a"].read_only
+
+
+@pytest.mark.parametrize("is_co_master", [False, True])
+def test_an_analysis_from_before_a_promotion_does_not_leave_the_cluster_without_a_master(is_co_master):
+    """A gateway can receive the new topology before the next analysis."""
+    site = Site("a")
+    if is_co_master:
+        site.set("m", master_key=key("a"), receiver_state=ThreadState.RUNNING)
+    site.servers["a"] = replace(site.servers["a"], receiver_state=ThreadState.OTHER, last_io_errno=2003)
+    site.kill("m")
+    entries = {key("m"): site.finding()}
+
+    def consequences():
+        (family,) = families_of(site.topology)
+        found = judge(family, site.topology, entries, AnalysisPolicy()).troubles
+        return [finding.consequence for finding in found]
+
+    assert Consequence.NO_MASTER in consequences()
+    site.inventory.promoted(key("a"), key("m"))
+    site.inventory.set_identities(
+        [ClusterIdentity(id="m", master_key=key("a"), deposed=frozenset([key("m")]))]
+    )
+    assert Consequence.NO_MASTER not in consequences()
 
 
 def test_a_poll_during_a_change_raises_a_finding_only_if_a_later_poll_confirms_it():
