@@ -21,6 +21,7 @@ from services.views.words import format_time_of_day, pluralize, shorten_message
 
 _EVIDENCE_WAIT_SECONDS = 5.0
 _COMMIT_WAIT_SECONDS = 2.0
+_TOPOLOGY_WAIT_SECONDS = 5.0
 _BY_CONSEQUENCE = {
     Consequence.NO_MASTER: Health.NO_MASTER,
     Consequence.WRITES_STOPPED: Health.WRITES_BLOCKED,
@@ -127,6 +128,10 @@ def _recovering_states(facts: ClusterFacts) -> Iterator[State]:
 
 
 def _no_master_state(facts: ClusterFacts, dead: Finding) -> State:
+    for run in facts.recoveries:
+        if run.analysis_entry.analyzed_instance_key == dead.server and _is_ahead_of_topology(run, facts):
+            text = f"{facts.about.name(dead.server)} died. {facts.about.name(run.successor_key)} took over."
+            return State(Health.RECOVERING, "run", text, run.uid)
     tried = next((run for run in facts.recoveries if not run.is_running and not run.is_successful), None)
     if tried is not None and tried.analysis_entry.analyzed_instance_key == dead.server:
         error = shorten_message(next(filter(None, tried.all_errors), ""), facts.about.name)
@@ -138,6 +143,14 @@ def _no_master_state(facts: ClusterFacts, dead: Finding) -> State:
             Health.RECOVERING, "run", f"{facts.about.name(dead.server)} is down. Recovery is starting."
         )
     return State(Health.NO_MASTER, "down", sentence_of(dead, facts.about))
+
+
+def _is_ahead_of_topology(run: Recovery, facts: ClusterFacts) -> bool:
+    """Return whether a failover has just succeeded. The store shows that sooner than the topology does."""
+    ended, seen = run.recovery_end_timestamp, facts.master.last_seen_timestamp if facts.master else ""
+    if run.is_running or not (run.is_successful and is_failover(run)):
+        return False
+    return seen <= ended and add_seconds(ended, _TOPOLOGY_WAIT_SECONDS) > facts.about.now
 
 
 def _is_recovery_imminent(facts: ClusterFacts) -> bool:

@@ -12,7 +12,7 @@ import pytest
 
 from services.analysis.catalog import CATALOG
 from services.analysis.structure import STRUCTURE_PROBLEMS
-from services.host.times import utc_now
+from services.host.times import add_seconds, utc_now
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AnalysisEntry, Recovery
@@ -194,6 +194,32 @@ async def test_the_state_follows_a_master_failure_through_to_its_acknowledgement
     assert (await overview_line(node, *healthy)).state.health.word == "No failover"
     node.global_recoveries_enabled = True
     assert (await overview_line(node, *healthy)).state.health.word == "Healthy"
+
+
+@pytest.mark.parametrize(
+    ("failed", "age", "is_seen_since", "state"),
+    [
+        (M, 0, False, "Recovering"),
+        (M, 60, False, "No master"),
+        (M, 1, True, "No master"),
+        (R2, 0, False, "No master"),
+    ],
+)
+async def test_a_failover_that_is_stored_before_its_topology_arrives_is_still_recovering(
+    node: MemoryNode, failed: InstanceKey, age: int, is_seen_since: bool, state: str
+) -> None:
+    ended = add_seconds(utc_now(), -age)
+    entry = AnalysisEntry(
+        analyzed_instance_key=failed, analysis="DeadMaster", cluster_name=str(M), cluster_id="c-orders"
+    )
+    store, outcome = node.store.recoveries, RecoveryOutcome(is_successful=True, successor_key=R1)
+    await store.begin(Recovery(uid="1:a", analysis_entry=entry, recovery_start_timestamp=ended, term=0))
+    await store.resolve("1:a", outcome, at=ended, term=0, block_seconds=3600)
+    seen = {"last_seen_timestamp": utc_now()} if is_seen_since else {}
+
+    line = await overview_line(node, master(M, replicas=(R1,), **DEAD | seen), replica(R1, M, **LOST))
+
+    assert line.state.health.word == state
 
 
 async def test_a_replication_group_elects_its_successor_only_with_a_majority(node: MemoryNode) -> None:
