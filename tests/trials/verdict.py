@@ -14,6 +14,7 @@ from tests.trials.fitness import unfit_successor, unreported_settings
 from tests.trials.oracle import Duty, Expectation, counts_as_master, eligible_replicas, expect, must_converge
 from tests.trials.scenario import ABSENT, DEATHS, MASTER, NOT_APPLYING, RESTARTS, Condition, Fault
 
+_LOCK_REFUSAL = "its SQL thread is blocked by a client"
 _OUTAGE_SLACK = 3.0
 
 
@@ -235,6 +236,8 @@ def _rehearsal(evidence: Evidence, expected: Expectation) -> Iterator[str]:
         return
     promoted = _promoted_unaided(evidence)
     conditions = {replica.condition for replica in scenario.replicas}
+    if Condition.LAGGING in conditions and not rehearsal.successor and _LOCK_REFUSAL in rehearsal.summary:
+        return  # it assumes that the lock stays, but the trial releases it
     locked = conditions & {Condition.BACKUP_LOCK, Condition.LAGGING}  # no poll tells for how long
     is_polled = not (scenario.surroundings.odd and scenario.surroundings.odd.late)
     exact = scenario.idle and not scenario.in_flight and not locked and is_polled
