@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.changes.journal.explanation import StoredExplanation, read_explanation
+from services.host.times import add_seconds
 from services.model.records.recoveries import Recovery
 from services.model.topology.tree import Topology
 from services.store.store import Store
@@ -62,7 +63,8 @@ async def load_aftermath(store: Store, recovery: Recovery, topology: Topology, n
     failed, replaced = (run.analysis_entry.analyzed_instance_key for run in (recovery, later))
     if replaced != failed:
         return f"{name(replaced)} became the master."
-    if (await load_timeline(store, later, name)).failed_at > recovery.recovery_end_timestamp:
+    # The time of a failure is rounded, and can be a second late.
+    if (await load_timeline(store, later, name)).failed_at > add_seconds(recovery.recovery_end_timestamp, 1):
         return f"{name(failed)} came back."
     return f"{name(later.successor_key)} was promoted later."
 

@@ -123,7 +123,7 @@ def test_a_later_failover_does_not_rewrite_an_earlier_refusal(cluster):
     cluster.master([old])
     holder.start()
     cluster.wait_settled()
-    time.sleep(2)  # the history has a resolution of one second
+    time.sleep(3)  # the history has a resolution of one second, and allows one more for rounding
     old.kill()
     cluster.until(lambda: cluster.node.api("audit-recovery")[0]["IsSuccessful"])
 
