@@ -35,9 +35,12 @@ def test_a_takeover_to_a_replica_under_backup_is_refused_and_names_the_session(m
         old, new, other = cluster.servers
         cluster.start_node(**SETTINGS).wait_settled()
         with backup(new) as session:
+            # Without instruments every client is a suspect, such as the leader's test of the replicas' login.
+            prefix = "session" if instruments == "ON" else "sessions?.*"
             for options in (["--dry-run"], []):
                 done = takeover(cluster, new, *options)
-                assert done.returncode == 1 and f"session {session} (root@" in done.stderr, done.stderr
+                is_named = re.search(rf"{prefix} {session} \(root@", done.stderr)
+                assert done.returncode == 1 and is_named, done.stderr
             assert "LOCK INSTANCE FOR BACKUP" in cluster.client("retire", "-i", new.key).stderr
             assert cluster.wait_settled() is old and not old.query("SHOW REPLICA STATUS")
             assert takeover(cluster, other).returncode == 0
