@@ -531,6 +531,8 @@ class Observation(Value, frozen=True, kw_only=True):
     """The fields that detection queries returned in this poll. The other fields keep their values."""
     silent_seconds: float | None = None
     """The time since the last sign of life, if the check failed and there was such a sign."""
+    is_writable: bool = False
+    """Whether a sample since the last successful poll found ``read_only`` off, if the check failed."""
     awaits_disk: bool = False
     is_shut_down: bool = False
     """Whether the server has announced a shutdown since its last successful poll."""

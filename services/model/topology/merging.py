@@ -7,7 +7,7 @@ from typing import Any
 
 from services.model.channel import Channel, channel_fields
 from services.model.classification import merge_classification
-from services.model.commit_wait import WaitCause
+from services.model.commit_wait import WaitCause, is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, Predecessor, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
@@ -24,6 +24,7 @@ LOSSLESS_TIMEOUT_MS = 2**32 - 1
 _BLANK = Instance(key=NO_KEY)
 _NO_SOURCE = {name: getattr(_BLANK, name) for name in channel_fields(Channel()) if name != "channel_name"}
 """The name stays, because the statements that remove the channel need it."""
+_WRITABLE = {"read_only": False, "super_read_only": False}
 _REGISTERED = (
     "also_known_as",
     "promotion_rule",
@@ -126,6 +127,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
                 "checked_at": max(began, known.checked_at),
                 "contact_at": known.contact_at
                 or (0.0 if seen.silent_seconds is None else now - seen.silent_seconds),
+                **(_WRITABLE if _is_reopened(known, seen) else {}),
             },
         )
     fresh = seen.instance
@@ -161,6 +163,12 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             **_detachment_fields(known, fresh, began),
         },
     )
+
+
+def _is_reopened(known: Instance, seen: Observation) -> bool:
+    """Return whether a master has been made writable, and waiting commits have blocked every poll since."""
+    is_master = known.cluster_record.master == known.key
+    return is_master and seen.is_writable and is_waiting_for_ack(seen.commit_wait)
 
 
 def _shutdown_ends_semi_sync(master: Instance) -> bool:

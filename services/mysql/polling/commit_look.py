@@ -32,7 +32,7 @@ from services.mysql.clients.processes import (
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import UNCONVERTIBLE_TEXT, MySQLError, StatementError
-from services.mysql.protocol.column_values import named_values
+from services.mysql.protocol.column_values import flag, named_values
 
 _PAUSE_SECONDS = (4.0, 60.0)
 _FIRST_PAUSE_SECONDS, _SAMPLE_SECONDS, _LOCKED_SECONDS = 0.001, 0.1, 2.5
@@ -50,6 +50,7 @@ class CommitSampler:
         self.found: CommitWait | None = None
         """The wait that the last sample detected. It is cleared when the server writes again."""
         self.looked_at = 0.0  # time of the last successful sample
+        self.was_writable = False  # in that sample
         self.is_disk_full = False
         """Whether a thread of a replica has waited for disk space since its last successful poll."""
         self._has_queue = False  # whether other commits were queued behind one that waited for a replica
@@ -115,21 +116,22 @@ class CommitSampler:
 
     async def take_sample(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""
-        sql = f"SELECT {dialect.executed} AS executed"
+        sql = f"SELECT {dialect.executed} AS executed, {dialect.is_read_only} AS read_only"
         with contextlib.suppress(MySQLError):
-            executed, rows = await _read_sessions(connection, dialect, WAITING_STATES, sql, timeout=timeout)
+            (state,), rows = await _read_sessions(connection, dialect, WAITING_STATES, sql, timeout=timeout)
             now = self.looked_at = time.monotonic()
+            executed, self.was_writable = str(state["executed"] or ""), not flag(state["read_only"])
             sessions = parse_processes(rows)
             waiting = {
                 one.id: WaitingSession(cause, one.seconds) for one in sessions if (cause := one.commit_wait)
             }
             causes = {wait.cause for wait in waiting.values()}
             self._has_queue = causes >= {WaitCause.ACKNOWLEDGEMENT, WaitCause.SERVER}
-            self.found = self._watch.seen(waiting, str(executed[0]["executed"] or ""), now)
+            self.found = self._watch.seen(waiting, executed, now)
             if self.found is None or not self.found.seconds:
                 return
             if dialect.mariadb:
-                self.found = replace(self.found, executed=str(executed[0]["executed"] or ""))
+                self.found = replace(self.found, executed=executed)
             if any(map(_waits_for_space, sessions)):
                 self.found = replace(self.found, is_disk_full=True)
             elif self.found.cause is WaitCause.READ_LOCK:

@@ -239,6 +239,7 @@ class ServerChecks:
             outcome, text, errno = CheckOutcome.FAILED, _LOG_LOCKED, 0
         elapsed, is_blocked = time.monotonic() - began, outcome in (CheckOutcome.FAILED, CheckOutcome.STALLED)
         awaits_disk = is_blocked and self._commits.is_disk_full
+        is_sample_newer = self._commits.looked_at > (self.contact_at or 0.0)
         return Observation(
             key=self.key,
             outcome=outcome,
@@ -246,6 +247,7 @@ class ServerChecks:
             awaits_disk=awaits_disk,
             errno=errno,
             commit_wait=self._commits.found if outcome.has_replied else None,
+            is_writable=is_sample_newer and self._commits.was_writable,
             partial_success=partial,
             is_shut_down=self._is_shutting_down,
             silent_seconds=None if self.contact_at is None else time.monotonic() - self.contact_at,

@@ -130,6 +130,18 @@ def test_replicas_get_into_a_thread_pool(mariadbd, max_threads):
         assert [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")] == limits
 
 
+def test_replicas_get_into_a_master_that_was_last_polled_while_read_only(mariadbd):
+    """As after a failover that was rolled back: waiting commits block every poll once it is writable."""
+    with firewalled_cluster(mariadbd, 1) as cluster:
+        master = start_crowd(cluster)
+        master.execute("SET GLOBAL read_only = 1")
+        cluster.node.wait_for_log("NoWriteableMasterStructureWarning")
+        with cut_off(master):
+            master.execute("SET GLOBAL read_only = 0")
+            cluster.node.wait_for_log("is retried every few seconds")
+        assert_resumes(cluster, master)
+
+
 def test_replicas_that_restart_get_into_a_full_master(server_binary):
     """They start without semi-sync, so they connect several times before they release a commit."""
     with firewalled_cluster(server_binary) as cluster:

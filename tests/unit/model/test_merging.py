@@ -7,9 +7,11 @@ from dataclasses import replace
 import pytest
 
 from services.model.channel import Channel, ThreadState
+from services.model.commit_wait import CommitWait, WaitCause
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import InstanceKey
+from services.model.records.cluster_record import ClusterRecord
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, as_master, as_promoted, merge
 
 KEY = InstanceKey("db1", 3306)
@@ -118,3 +120,24 @@ def test_a_promotion_clears_earlier_semi_sync_lapses() -> None:
     replica = replace(LOSSLESS, read_only=True, semi_sync_master_status=False, semi_sync_master_enabled=False)
     known = merged(None, successful_poll(replica), 100.0)
     assert merged(known, successful_poll(LOSSLESS), 101.0).semi_sync_unbroken
+
+
+@pytest.mark.parametrize(
+    ("master", "is_writable", "cause", "is_reopened"),
+    [
+        (KEY, True, WaitCause.ACKNOWLEDGEMENT, True),
+        (KEY, False, WaitCause.ACKNOWLEDGEMENT, False),
+        (KEY, True, WaitCause.READ_LOCK, False),
+        (InstanceKey("db2", 3306), True, WaitCause.ACKNOWLEDGEMENT, False),
+    ],
+)
+def test_a_sample_shows_that_a_master_whose_polls_are_blocked_is_writable_again(
+    master: InstanceKey, is_writable: bool, cause: WaitCause, is_reopened: bool
+) -> None:
+    known = replace(LOSSLESS, read_only=True, cluster_record=ClusterRecord(master=master))
+    blocked = Observation(
+        key=KEY, outcome=CheckOutcome.FAILED, commit_wait=CommitWait(cause, 1, 2), is_writable=is_writable
+    )
+    after = merged(known, blocked, 100.0)
+    assert after.read_only is not is_reopened
+    assert not after.semi_sync_unbroken
