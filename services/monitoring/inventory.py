@@ -282,7 +282,8 @@ class Inventory(NamedInstances):
 
     def _is_superseded(self, seen: Observation, now: float) -> bool:
         """Return whether a poll began before the Leader stated a newer fact about the server."""
-        if seen.instance is None or now - seen.age_seconds >= self._stated_at.get(seen.key, -math.inf):
+        has_state = seen.instance is not None or seen.is_writable
+        if not has_state or now - seen.age_seconds >= self._stated_at.get(seen.key, -math.inf):
             return False
         self._reports.forget([seen.key])  # a delta from this poll would not apply
         return True

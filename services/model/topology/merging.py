@@ -24,7 +24,8 @@ LOSSLESS_TIMEOUT_MS = 2**32 - 1
 _BLANK = Instance(key=NO_KEY)
 _NO_SOURCE = {name: getattr(_BLANK, name) for name in channel_fields(Channel()) if name != "channel_name"}
 """The name stays, because the statements that remove the channel need it."""
-_WRITABLE = {"read_only": False, "super_read_only": False}
+_REOPENED = {"read_only": False, "super_read_only": False, "semi_sync_unbroken": True}
+"""A lossless server that becomes writable starts a clean semi-sync history, as after a successful poll."""
 _REGISTERED = (
     "also_known_as",
     "promotion_rule",
@@ -127,7 +128,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
                 "checked_at": max(began, known.checked_at),
                 "contact_at": known.contact_at
                 or (0.0 if seen.silent_seconds is None else now - seen.silent_seconds),
-                **(_WRITABLE if _is_reopened(known, seen) else {}),
+                **(_REOPENED if _is_reopened(known, seen) else {}),
             },
         )
     fresh = seen.instance
@@ -166,9 +167,15 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
 
 
 def _is_reopened(known: Instance, seen: Observation) -> bool:
-    """Return whether a master has been made writable, and waiting commits have blocked every poll since."""
-    is_master = known.cluster_record.master == known.key
-    return is_master and seen.is_writable and is_waiting_for_ack(seen.commit_wait)
+    """Return whether a master has been made writable, and waiting commits have blocked every poll since.
+
+    After a restart, or if it was not lossless, more may have changed than the sample shows.
+    """
+    if not (known.read_only and seen.is_writable and is_waiting_for_ack(seen.commit_wait)):
+        return False
+    record = known.cluster_record
+    is_recorded = record.master == known.key and not record.has_different_start_time(known.started_at)
+    return is_recorded and _is_lossless(known)
 
 
 def _shutdown_ends_semi_sync(master: Instance) -> bool:

@@ -247,7 +247,7 @@ class ServerChecks:
             awaits_disk=awaits_disk,
             errno=errno,
             commit_wait=self._commits.found if outcome.has_replied else None,
-            is_writable=is_sample_newer and self._commits.was_writable,
+            is_writable=outcome.has_replied and is_sample_newer and self._commits.was_writable,
             partial_success=partial,
             is_shut_down=self._is_shutting_down,
             silent_seconds=None if self.contact_at is None else time.monotonic() - self.contact_at,

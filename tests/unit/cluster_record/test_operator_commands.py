@@ -4,10 +4,11 @@ import pytest
 
 from services.cluster_record.members import SETTLED_SECONDS
 from services.model.advice_kinds import AdviceKind
+from services.model.commit_wait import CommitWait, WaitCause
 from services.model.external_channel import ExternalChannel
-from services.model.instance import ThreadState
+from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.records.cluster_record import ClusterKind, WriteState
-from tests.unit.planning.builders import key
+from tests.unit.planning.builders import LOSSLESS, key
 from tests.unit.planning.recorded_site import BOOTED, DETACHED, Site, makes_writable
 
 
@@ -72,6 +73,19 @@ def test_set_read_only_keeps_a_restarted_master_read_only():
     site.inventory.set_write_state(key("m"), site.now, is_writable=False)
     site.wait(5)
     assert site.failed_conditions() == {AdviceKind.ROLE}
+
+
+@pytest.mark.parametrize(("age", "is_read_only"), [(2.0, True), (0.5, False)])
+def test_only_a_sample_after_set_read_only_shows_a_writable_master(age, is_read_only):
+    site = Site()
+    site.set("m", **LOSSLESS)
+    site.inventory.set_write_state(key("m"), site.now, is_writable=False)
+    wait = CommitWait(WaitCause.ACKNOWLEDGEMENT, sessions=1, seconds=2)
+    seen = Observation(
+        key=key("m"), outcome=CheckOutcome.FAILED, commit_wait=wait, is_writable=True, age_seconds=age
+    )
+    site.inventory.observe([seen], now=site.now + 1, utc="")
+    assert site["m"].read_only is is_read_only
 
 
 def test_a_command_on_a_detached_replica_leaves_the_record_of_its_master_alone():

@@ -122,22 +122,36 @@ def test_a_promotion_clears_earlier_semi_sync_lapses() -> None:
     assert merged(known, successful_poll(LOSSLESS), 101.0).semi_sync_unbroken
 
 
-@pytest.mark.parametrize(
-    ("master", "is_writable", "cause", "is_reopened"),
-    [
-        (KEY, True, WaitCause.ACKNOWLEDGEMENT, True),
-        (KEY, False, WaitCause.ACKNOWLEDGEMENT, False),
-        (KEY, True, WaitCause.READ_LOCK, False),
-        (InstanceKey("db2", 3306), True, WaitCause.ACKNOWLEDGEMENT, False),
-    ],
+FENCED = replace(
+    LOSSLESS, read_only=True, started_at=1000, cluster_record=ClusterRecord(master=KEY, started_at=1000)
 )
-def test_a_sample_shows_that_a_master_whose_polls_are_blocked_is_writable_again(
-    master: InstanceKey, is_writable: bool, cause: WaitCause, is_reopened: bool
-) -> None:
-    known = replace(LOSSLESS, read_only=True, cluster_record=ClusterRecord(master=master))
-    blocked = Observation(
-        key=KEY, outcome=CheckOutcome.FAILED, commit_wait=CommitWait(cause, 1, 2), is_writable=is_writable
-    )
-    after = merged(known, blocked, 100.0)
-    assert after.read_only is not is_reopened
-    assert not after.semi_sync_unbroken
+
+
+def blocked_poll(cause: WaitCause = WaitCause.ACKNOWLEDGEMENT, *, is_writable: bool = True) -> Observation:
+    wait = CommitWait(cause, sessions=1, seconds=2)
+    return Observation(key=KEY, outcome=CheckOutcome.FAILED, commit_wait=wait, is_writable=is_writable)
+
+
+def test_a_sample_shows_that_a_master_whose_polls_are_blocked_is_writable_again() -> None:
+    after = merged(FENCED, blocked_poll(), 100.0)
+    assert not after.read_only and after.semi_sync_unbroken
+
+
+def test_a_sample_does_not_clear_the_semi_sync_lapse_of_a_master_that_stayed_writable() -> None:
+    assert not merged(replace(FENCED, read_only=False), blocked_poll(), 100.0).semi_sync_unbroken
+
+
+@pytest.mark.parametrize(
+    ("known", "seen"),
+    [
+        (FENCED, blocked_poll(is_writable=False)),
+        (FENCED, blocked_poll(WaitCause.READ_LOCK)),
+        (replace(FENCED, cluster_record=ClusterRecord(master=InstanceKey("db2", 3306))), blocked_poll()),
+        (replace(FENCED, started_at=2000), blocked_poll()),
+        (replace(FENCED, semi_sync_master_enabled=False), blocked_poll()),
+    ],
+    ids=["read-only", "other wait", "other master", "restarted", "not lossless"],
+)
+def test_in_other_cases_only_a_successful_poll_shows_that(known: Instance, seen: Observation) -> None:
+    after = merged(known, seen, 100.0)
+    assert after.read_only and not after.semi_sync_unbroken
