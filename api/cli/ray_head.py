@@ -37,6 +37,8 @@ _RAY_SETTINGS = {
     # On Linux too, this keeps Ray on 127.0.0.1. With any other address it listens on all interfaces.
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",
     "RAY_DISABLE_IMPORT_WARNING": "1",
+    # Ray would search a command's ancestors for `uv run`, and fail if one exits, as a forked command's does.
+    "RAY_ENABLE_UV_RUN_RUNTIME_ENV": "0",
     "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0",  # the head exits as soon as this process does
     "RAY_worker_niceness": "0",  # with Ray's default of 15, failovers wait for other programs on a busy host
     # Under memory pressure, Ray would kill its workers (orchestray's actors), or let the OOM killer do so.

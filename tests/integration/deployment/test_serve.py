@@ -309,3 +309,15 @@ def test_a_node_starts_reloads_on_sighup_and_stops_on_sigterm(
     _check_a_second_node_on_the_same_state_is_refused(read_only_node, make_node)
     _check_reload_on_sighup(read_only_node)
     _check_shutdown_on_sigterm(read_only_node)
+
+
+def test_the_start_does_not_depend_on_the_ancestors_of_its_processes(make_node: MakeNode) -> None:
+    """By default, Ray searches them for ``uv run``, and fails if one exits meanwhile.
+
+    That race cannot be timed, so a parent that looks like ``uv run`` shows whether Ray searches.
+    """
+    node = make_node(command_prefix=("/bin/bash", "-c", 'exec -a uv bash run "$@"', "-"))
+    (node.folder / "run").write_text('"$@" &\ntrap "kill $!; wait" TERM\nwait\n')
+    node.start()
+    assert Path(f"/proc/{node.pid}/cmdline").read_bytes().startswith(b"uv\0run\0")
+    wait_until(lambda: node.leads, 10, lambda: node.log_text)
