@@ -1,7 +1,7 @@
 """Recognizes a channel that the recorded master still has from its time as a replica.
 
 A restore brings one back. It points to one of the master's own replicas, and by default starts with the
-server. A backup lock during a promotion leaves one too, which is disconnected. Taken at face value, such a
+server. A promotion whose last step fails leaves one too, stopped or disconnected. Taken at face value, such a
 channel makes the master a co-master or a replica. So the master is treated as having no source.
 """
 
@@ -14,8 +14,11 @@ from services.model.instance import Instance
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
 from services.model.records.cluster_record import Role
+from services.model.records.durability_record import NO_RECORD
 from services.model.server_runs import is_same_run
-from services.model.topology.merging import without_source
+from services.model.topology.merging import as_master, without_source
+
+_WRITE_STATE = ("read_only", "super_read_only", "semi_sync_unbroken")
 
 
 def ignore_leftover_channel(before: Instance, polled: Instance, source: Instance | None) -> Instance:
@@ -38,6 +41,19 @@ def ignore_leftover_channel(before: Instance, polled: Instance, source: Instance
     leftover = {"leftover_source": polled.master_key, "leftover_receiver_state": polled.receiver_state}
     master = without_source(with_fields(polled, leftover))
     return master if is_still_master(master, source) else polled
+
+
+def ignore_channel_to_predecessor(successor: Instance) -> Instance:
+    """Return a promoted server as a master, unless it may replicate from the deposed master on purpose."""
+    if not successor.read_only:
+        return successor if successor.receiver_state is ThreadState.RUNNING else as_master(successor)
+    # A durability policy holds its master's writes to attach a replica, and polls can show that before the
+    # durability record does. After a restart, the channel may have come from a backup instead.
+    is_managed = successor.durability != NO_RECORD
+    has_restarted = successor.cluster_record.has_different_start_time(successor.started_at)
+    if not is_managed or has_restarted or successor.receiver_state is not ThreadState.STOPPED:
+        return successor
+    return with_fields(as_master(successor), {name: getattr(successor, name) for name in _WRITE_STATE})
 
 
 def _was_disconnected(polled: Instance) -> bool:

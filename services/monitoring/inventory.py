@@ -12,9 +12,13 @@ from dataclasses import replace
 from services.analysis import ReplicationAnalysis
 from services.analysis.live_analysis import LiveAnalysis
 from services.cluster_record.earlier_failover import index_by_gtid_origin
-from services.cluster_record.leftover_channels import ignore_leftover_channel, is_still_master
+from services.cluster_record.leftover_channels import (
+    ignore_channel_to_predecessor,
+    ignore_leftover_channel,
+    is_still_master,
+)
 from services.model.commit_wait import is_waiting_for_ack
-from services.model.instance import CheckOutcome, Instance, Observation, ThreadState
+from services.model.instance import CheckOutcome, Instance, Observation
 from services.model.keys import InstanceKey, shared_key
 from services.model.poll_reports import DeltaReport, Report
 from services.model.topology.change_log import ChangeLog
@@ -448,13 +452,10 @@ class Inventory(NamedInstances):
 
     def _without_deposed_source(self, instance: Instance) -> Instance:
         """Treat a promoted server as the master, even before its stopped replication channel is removed."""
-        if instance.master_key not in self._deposed or instance.read_only:
-            return instance
-        is_promoted = any(
+        is_promoted = instance.master_key in self._deposed and any(
             identity.master_key == instance.key for identity in self.identities_of(instance.key)
         )
-        is_stopped = instance.receiver_state is not ThreadState.RUNNING
-        return as_master(instance) if is_promoted and is_stopped else instance
+        return ignore_channel_to_predecessor(instance) if is_promoted else instance
 
     def _ignore_leftover_channel(self, before: Instance, polled: Instance, now: float) -> Instance:
         if polled.master_key.is_detached and not polled.read_only:

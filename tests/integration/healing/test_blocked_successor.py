@@ -93,3 +93,14 @@ def test_the_old_master_rejoins_a_successor_that_waiting_commits_have_filled(
     ) as cluster:
         assert cluster.writers.are_blocked_for(12)
         cluster.reload(RejoinPolicy="rebuild")
+
+
+def test_a_successor_that_has_kept_its_channel_stays_the_master_while_its_writes_are_held(server_binary):
+    """Waiting commits can fill a thread pool before the failover's last step has removed the channel."""
+    with pair_after_failover(server_binary) as cluster:
+        old, new = cluster.servers
+        account = cluster.topology.accounts.replication
+        channel = {"host": old.host, "port": old.port, "user": account.user, "password": account.password}
+        new.execute(new.flavour.change_source.format(**channel))
+        cluster.reload(RejoinPolicy="rebuild")
+        cluster.node.wait_for_log(f"hold-writes of {new.key} done", 30)

@@ -3,6 +3,7 @@
 import pytest
 
 from services.analysis import AnalysisCode
+from services.cluster_record.leftover_channels import ignore_channel_to_predecessor
 from services.cluster_record.members import SETTLED_SECONDS
 from services.cluster_record.stored_format import decode_record, encode_record
 from services.cluster_record.write_gate import WriteReason
@@ -17,6 +18,7 @@ from services.model.records.cluster_record import (
     Role,
     WriteState,
 )
+from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.planning.plan import FailoverPlan, RefusalCode, SemiSync
 from services.planning.rejoin.delete_evidence import with_recorded_identity
 from services.planning.step_kinds import StepKind
@@ -245,3 +247,25 @@ def test_the_successor_of_a_standby_is_recorded_as_its_read_only_master():
     record = site["a"].cluster_record
     assert (record.kind, record.writes) == (ClusterKind.STANDBY, WriteState.NEVER)
     assert site.failed_conditions(WriteReason.REQUEST, "a") == set()
+
+
+@pytest.mark.parametrize(
+    ("change", "is_master"),
+    [
+        pytest.param({}, True, id="held"),
+        pytest.param({"durability": NO_RECORD}, False, id="no policy"),
+        pytest.param({"receiver_state": ThreadState.OTHER}, False, id="started by hand"),
+        pytest.param({"started_at": 5000}, False, id="restarted"),
+    ],
+)
+def test_a_read_only_successor_with_a_channel_to_the_deposed_master(change, is_master):
+    facts = {
+        "read_only": True,
+        "started_at": 1000,
+        "receiver_state": ThreadState.STOPPED,
+        "durability": DurabilityRecord(protection=Protection.PROTECTED),
+        "cluster_record": ClusterRecord(master=key("a"), started_at=1000),
+    }
+    seen = ignore_channel_to_predecessor(builders.replica("a", **facts | change))
+    assert seen.read_only
+    assert seen.is_replica is not is_master
