@@ -259,7 +259,7 @@ _ROWS = (
     ),
     (
         _Code.LEFTOVER_CHANNEL, _SERVER,
-        "The master still has a channel from its time as a replica, after a restore or a backup lock.",
+        "The master still has a channel from its time as a replica, after a restore or a promotion.",
         "Remove the channel with `reset-replica`.",
     ),
     (

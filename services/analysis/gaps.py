@@ -34,7 +34,7 @@ from services.analysis.stranded_servers import (
     missed_member_findings,
 )
 from services.analysis.structure import lacks_gtid
-from services.cluster_record.leftover_channels import leftover_channel_advice
+from services.cluster_record.leftover_channels import kept_channel_advice, leftover_channel_advice
 from services.model.advice import NO_ADVICE, Advice, Command
 from services.model.durability_policy import UNMANAGED
 from services.model.instance import Instance
@@ -97,7 +97,9 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         _Code.NO_WRITEABLE_MASTER: is_master and read_only_ring_warning(server, topology),
         _Code.SECOND_WRITER: is_master and promoted_member_findings(server, topology),
         _Code.MASTER_LOST_DATA: is_master and lost_data_warning(seen),
-        _Code.LEFTOVER_CHANNEL: is_master and seen.is_valid and leftover_channel_advice(server),
+        _Code.LEFTOVER_CHANNEL: is_master
+        and seen.is_valid
+        and (leftover_channel_advice(server) or kept_channel_advice(server)),
         _Code.APPLIER_BLOCKED: is_live and not is_master and blocked_applier_warning(seen),
         _Code.EVENTS_ON_REPLICA: not (is_master or server.in_group) and _events_warning(seen.instance),
     }

@@ -20,6 +20,7 @@ from services.analysis.stranded_servers import (
     rejoin_or_rebuild,
 )
 from services.cluster_record.lost_data import describe_data_loss, is_second_writer
+from services.cluster_record.outside_promotions import is_ahead_of
 from services.model.advice import Advice, Command, Prose, merged
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import UNMANAGED, is_master_in_service, is_unprotected
@@ -98,15 +99,12 @@ def lone_fragment_findings(root: Instance, servers: Sequence[Instance]) -> Itera
         f"{recorded.key} replicates from it again"
     )
     fix = Prose(f"to keep {recorded.key} as the master, run ", Command("reset-replica", recorded.key))
-    if root.is_last_check_valid:
-        fix = Prose(
-            f"to make {root.key} the master again, run ",
-            Command("end-deposal", root.key),
-            " and then ",
-            Command("set-writeable", root.key),
-            "; ",
-            fix,
-        )
+    failback = Prose(Command("end-deposal", root.key), " and then ", Command("set-writeable", root.key))
+    if root.is_last_check_valid and is_ahead_of(recorded, servers, root):
+        reason += f"; {root.key} lacks transactions of {recorded.key}"
+        fix = Prose(fix, f"; to give up its writes and fail back to {root.key}, run ", failback)
+    elif root.is_last_check_valid:
+        fix = Prose(f"to make {root.key} the master again, run ", failback, "; ", fix)
     yield Finding(_Code.NO_WRITEABLE_MASTER, root.key, reason, fix, label="read-only, kept as an old master")
 
 

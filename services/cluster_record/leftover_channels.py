@@ -108,3 +108,18 @@ def leftover_channel_advice(master: Instance) -> Advice:
         "remove it with ",
         Command("reset-replica", master.key),
     )
+
+
+def kept_channel_advice(master: Instance) -> Advice:
+    """Describe a read-only successor's channel to the deposed master, or return nothing.
+
+    Right after a promotion, a successor has that channel for a moment, but is writable or a standby.
+    """
+    if master.predecessor is None or not master.read_only or master.is_standby:
+        return NO_ADVICE
+    return Advice(
+        f"the master {master.key} has a stopped replication channel to the deposed master "
+        f"{master.predecessor.key}, which a restart can start",
+        "unless you are failing back, remove it with ",
+        Command("reset-replica", master.key),
+    )

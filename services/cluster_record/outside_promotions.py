@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from services.cluster_record.lost_data import (
     has_taken_over,
@@ -221,13 +221,19 @@ def _is_reinstated(former: Instance, master: Instance, servers: Servers) -> bool
             (peer.is_last_check_valid and not peer.read_only) or is_refused_by_source(peer) for peer in others
         )
         return (is_followed or _was_left_for(servers, master, former.key)) and not is_disputed
-    # If only the successor was restored, its replicas have transactions that the old master lacks.
-    replicas = (
-        peer for peer in others if peer.master_key == master.key and not why_not_comparable(peer, former)
-    )
     has_data = (former.executed or not master.executed) and former.downtime_reason != REBUILDING
-    return bool(is_followed and master.read_only and has_data) and not any(
-        transactions_missing_on_successor(replica, former) for replica in replicas
+    return bool(is_followed and master.read_only and has_data) and not is_ahead_of(master, others, former)
+
+
+def is_ahead_of(master: Instance, servers: Iterable[Instance], former: Instance) -> bool:
+    """Return whether the master or one of its replicas has transactions that a deposed master lacks.
+
+    A restart starts a channel that the master has kept, and a restore brings one back. Neither is a failback.
+    """
+    holders = (master, *(server for server in servers if server.master_key == master.key))
+    return any(
+        not why_not_comparable(holder, former) and transactions_missing_on_successor(holder, former)
+        for holder in holders
     )
 
 

@@ -5,7 +5,15 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.changes.dba_actions import commit, is_writable, run_command
+from tests.support.changes.dba_actions import (
+    commit,
+    is_writable,
+    rows_of,
+    run_advised_command,
+    run_command,
+    stays_read_only,
+    wait_for_finding,
+)
 from tests.support.changes.healing import Writers, self_healing_cluster
 from tests.support.mysql.thread_pool import admin_port_options
 from tests.support.nodes.node import orchestray
@@ -99,8 +107,40 @@ def test_a_successor_that_has_kept_its_channel_stays_the_master_while_its_writes
     """Waiting commits can fill a thread pool before the failover's last step has removed the channel."""
     with pair_after_failover(server_binary) as cluster:
         old, new = cluster.servers
-        account = cluster.topology.accounts.replication
-        channel = {"host": old.host, "port": old.port, "user": account.user, "password": account.password}
-        new.execute(new.flavour.change_source.format(**channel))
+        restore_channel(cluster, new, old)
         cluster.reload(RejoinPolicy="rebuild")
         cluster.node.wait_for_log(f"hold-writes of {new.key} done", 30)
+
+
+def test_a_restart_that_starts_a_kept_channel_does_not_reinstate_the_old_master(server_binary):
+    with self_healing_cluster(server_binary, 1) as cluster:
+        old, new = cluster.servers
+        cluster.start_node(RejoinPolicy="none", OnLastReplicaLost="continue").wait_settled()
+        commit(old)
+        cluster.synchronise()
+        old.kill()
+        cluster.node.wait_for_log("promoted .* in place", 30)
+        commit(new)
+        rows = rows_of(new)
+        restore_channel(cluster, new, old)
+        old.start()
+        cluster.node.wait_for_log(f"{old.key} is deposed and reachable again", 30)
+        run_command(cluster, "set-read-only", "-i", new.key)
+        wait_for_finding(cluster, new, "which a restart can start")
+
+        new.restart()
+        advice = cluster.until(lambda: f"lacks transactions of {new.key}" in (text := show(cluster)) and text)
+        assert stays_read_only(old)
+        assert "is the new master" not in cluster.node.log_text
+        run_advised_command(cluster, advice, "reset-replica")
+        advice = cluster.until(lambda: f"set-writeable -i {new.key}" in (text := show(cluster)) and text)
+        run_advised_command(cluster, advice, "set-writeable")
+        run_command(cluster, "rejoin", "-i", old.key)
+        cluster.until(lambda: rows_of(old) == rows)
+
+
+def restore_channel(cluster, successor, old):
+    """Give the successor the stopped channel that it has if the failover could not remove it."""
+    account = cluster.topology.accounts.replication
+    channel = {"host": old.host, "port": old.port, "user": account.user, "password": account.password}
+    successor.execute(successor.flavour.change_source.format(**channel))

@@ -227,15 +227,17 @@ async def test_a_poll_from_before_the_end_of_the_failover_does_not_reinstate_the
     assert await node.master() == OLD
 
 
-async def test_an_empty_server_at_the_address_of_a_deposed_master_is_not_reinstated(
-    node: StoreSyncNode,
+@pytest.mark.parametrize(("held", "is_reinstated"), [("", False), ("1-5", False), ("1-9", True)])
+async def test_a_read_only_deposed_master_is_reinstated_only_with_the_data_of_its_successor(
+    node: StoreSyncNode, held: str, is_reinstated: bool
 ) -> None:
     await node.start()
-    empty = replace(master(OLD), read_only=True, executed_gtid_set="")
+    uuid = "00000000-0000-0000-0000-000000000001"
     await node.observe(
-        empty, replace(replica(NEW), executed_gtid_set="00000000-0000-0000-0000-000000000001:1-9")
+        replace(master(OLD), read_only=True, gtid_mode="ON", executed_gtid_set=held and f"{uuid}:{held}"),
+        replace(replica(NEW), gtid_mode="ON", executed_gtid_set=f"{uuid}:1-9"),
     )
-    assert (await node.master(), await node.deposed()) == (NEW, [OLD])
+    assert (await node.master(), await node.deposed()) == ((OLD, []) if is_reinstated else (NEW, [OLD]))
 
 
 async def load_with_detached_replica(node: StoreSyncNode, old: InstanceKey, detached: InstanceKey) -> None:
