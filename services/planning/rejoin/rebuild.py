@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from services.cluster_record.lost_data import parse_gtids_for, replicas_with_lost_data
+from services.cluster_record.outside_promotions import is_ahead_of
 from services.model.advice import Command, Prose, joined
 from services.model.commit_wait import is_waiting_for_ack
 from services.model.durability_policy import is_excluded_from_automation
@@ -267,9 +268,23 @@ def _check_has_no_replicas(target: Instance, master: Instance, servers: Servers)
         raise MoveRefusedError(f"{key} has replicas outside this cluster: relocate {name_list(names)}")
 
 
+def _check_is_not_successor(target: Instance, root: Instance) -> None:
+    """Protect a recorded master whose old channel has made the deposed master the root of its tree."""
+    is_recorded = target.cluster_record.master == target.key and root.cluster_record.master != root.key
+    if is_recorded and root.read_only and is_ahead_of(target, (), root):
+        raise MoveRefusedError(
+            Prose(
+                f"{target.key} is the recorded master, and has transactions that {root.key} lacks: run ",
+                Command("reset-replica", target.key),
+                f", or first fail back to {root.key}",
+            )
+        )
+
+
 def _check_target(target: Instance, master: Instance, servers: Servers) -> bool:
     """Return whether the target is new to the cluster. Raises MoveRefusedError if it cannot be rebuilt."""
     _check_has_no_replicas(target, master, servers)
+    _check_is_not_successor(target, master)
     key, is_member = target.key, target.cluster_id == master.cluster_id
     if target.is_group_member or target.has_several_sources or (target.is_replica and not is_member):
         raise MoveRefusedError(

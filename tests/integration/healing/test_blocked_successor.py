@@ -132,6 +132,7 @@ def test_a_restart_that_starts_a_kept_channel_does_not_reinstate_the_old_master(
         advice = cluster.until(lambda: f"lacks transactions of {new.key}" in (text := show(cluster)) and text)
         assert stays_read_only(old)
         assert "is the new master" not in cluster.node.log_text
+        assert "is the recorded master" in cluster.client("rebuild", "-i", new.key, "--confirm").stderr
         run_advised_command(cluster, advice, "reset-replica")
         advice = cluster.until(lambda: f"set-writeable -i {new.key}" in (text := show(cluster)) and text)
         run_advised_command(cluster, advice, "set-writeable")
