@@ -48,6 +48,7 @@ def facts(servers: Servers, server: Server, now: float) -> dict[str, Any]:
         "master_key": source.key if source is not None else NO_KEY,
         "source_host": source.name if source is not None else "",
         "master_server_id": server.source_id,
+        "predecessor": None,  # a promotion sets it, and no probe reports it
         "receiver_state": server.receiver,
         "applier_state": server.applier,
         "last_io_errno": errno,
