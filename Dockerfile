@@ -2,8 +2,8 @@
 # Run one node: `docker run -v ./orchestray.conf.json:/etc/orchestray/orchestray.conf.json orchestray`
 # For three raft nodes, see compose.yaml.
 
-# The base must be Debian or Ubuntu, with Python 3.10 to 3.14 and venv
-ARG BASE_IMAGE=python:3.12-slim
+# The base must be Debian or Ubuntu, with Python 3.14 and venv
+ARG BASE_IMAGE=python:3.14-slim
 
 FROM $BASE_IMAGE AS build
 WORKDIR /src

@@ -6,7 +6,7 @@
 #   ray dashboard cluster.yaml              then http://127.0.0.1:8265, with the token
 #   ray exec cluster.yaml 'orchestray down --ray-address 10.0.0.11:6380' && ray down cluster.yaml
 #
-# Needs ssh and rsync here and on the head, and Python >= 3.10 with venv everywhere. Ray requires the same Python
+# Needs ssh and rsync here and on the head, and Python 3.14 with venv everywhere. Ray requires the same Python
 # on all hosts, including its patch version. The head reaches the workers by ssh, with a copy of the key.
 # A head that is started this way is not restarted if it is killed. For that, use the systemd units that
 # `orchestray template` prints (docs/deploy/ray.md).
@@ -34,7 +34,7 @@ rsync_exclude: [".git", ".venv", "build", "*.egg-info", "__pycache__", ".*_cache
 # Workers copy ~/orchestray-src from the head. The configuration is moved out of it, so that they get no password.
 setup_commands:
   - &hide test ! -e ~/orchestray-src/orchestray.conf.json || mv ~/orchestray-src/orchestray.conf.json ~
-  - test -x ~/orchestray/bin/pip || python3 -m venv ~/orchestray
+  - test -x ~/orchestray/bin/pip || python3.14 -m venv ~/orchestray
   - ~/orchestray/bin/pip install --quiet --disable-pip-version-check -c ~/orchestray-src/constraints.txt ~/orchestray-src
   - grep -qs orchestray/bin ~/.bashrc || echo 'export PATH=~/orchestray/bin:$PATH' >>~/.bashrc
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Concatenate, Protocol, cast
 
 import ray
 from ray.exceptions import (
@@ -46,15 +46,11 @@ class Pingable(Protocol):
     async def ping(self) -> str: ...
 
 
-P = ParamSpec("P")
-R = TypeVar("R")
-F = TypeVar("F")
-Actor = TypeVar("Actor", bound=Pingable)
-Method = Callable[[Actor], Callable[P, Coroutine[Any, Any, R]]]
+type Method[Actor, **P, R] = Callable[[Actor], Callable[P, Coroutine[Any, Any, R]]]
 """Selects an actor's method, e.g. ``lambda topology: topology.view_of``, with parameters P and result R."""
 
 
-class ActorClient(Generic[Actor]):
+class ActorClient[Actor: Pingable]:
     """Client for a named actor. The handle is looked up on first use, and again after the actor dies."""
 
     def __init__(self, name: str) -> None:
@@ -63,7 +59,7 @@ class ActorClient(Generic[Actor]):
         """The time since which liveness checks have timed out (see ``supervision``), or 0 if they succeed."""
         self._handle: Any = None
 
-    async def call(
+    async def call[**P, R](
         self, method: Method[Actor, P, R], seconds: float, /, *arguments: P.args, **named: P.kwargs
     ) -> R:
         handle, seconds = await self._get_handle(), max(seconds, MINIMUM_CALL_SECONDS.get())
@@ -71,12 +67,12 @@ class ActorClient(Generic[Actor]):
             # The handle mirrors the actor's methods, but Ray requires calling them through ``remote``.
             reference = cast(Any, method(handle)).remote(*arguments, **named)
             return cast(R, await wait_for(asyncio.wrap_future(reference.future()), seconds))
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise ActorTimeoutError(f"{self.name} did not respond within {seconds:g} s") from None
-        except (ActorDiedError, ActorUnschedulableError):  # unschedulable: its Ray node is gone
+        except ActorDiedError, ActorUnschedulableError:  # unschedulable: its Ray node is gone
             self._handle = None
             raise UnavailableError(f"{self.name} is not running") from None
-        except (ActorUnavailableError, RayActorError):
+        except ActorUnavailableError, RayActorError:
             raise RequestUnconfirmedError(f"{self.name} is being restarted") from None
         except RayTaskError as error:
             cause = error.cause
@@ -101,13 +97,13 @@ class ActorClient(Generic[Actor]):
         return self._handle
 
 
-class RemoteMethodFactory(Generic[Actor]):
+class RemoteMethodFactory[Actor: Pingable]:
     """Builds client methods, as in ``view_of = _topology(lambda topology: topology.view_of, seconds=2)``.
 
     Each client method has the signature of the actor's method, so the type checker can verify every call.
     """
 
-    def __call__(
+    def __call__[**P, R](
         self, method: Method[Actor, P, R], *, seconds: float
     ) -> Callable[Concatenate[ActorClient[Actor], P], Coroutine[Any, Any, R]]:
         def call(
@@ -124,12 +120,12 @@ async def best_effort(call: Awaitable[None]) -> None:
         await call
 
 
-def in_lease_group(method: F) -> F:
+def in_lease_group[F](method: F) -> F:
     """Make an actor's method run in the thread and event loop of `LEASE_GROUP`."""
     return cast(F, ray.method(concurrency_group=LEASE_GROUP)(cast(Any, method)))
 
 
-async def create(
+async def create[**P](
     actor_class: Callable[P, Pingable], options: dict[str, Any], /, *arguments: P.args, **named: P.kwargs
 ) -> None:
     """Start a named actor unless it is already running. Does not wait for the actor's constructor."""
@@ -153,7 +149,7 @@ async def import_error_on(node_id: str, module: str) -> str:
     reference = await call_ray(task.remote, "start a task")
     try:
         return str(await wait_for(asyncio.wrap_future(reference.future()), _IMPORT_SECONDS))
-    except (asyncio.TimeoutError, RayError) as error:
+    except (TimeoutError, RayError) as error:
         raise UnavailableError(f"a task failed on Ray node {node_id}: {error}") from None
 
 
@@ -189,7 +185,7 @@ async def call_ray(work: Callable[[], Any], what: str) -> Any:
     loop, context = asyncio.get_running_loop(), contextvars.copy_context()  # Ray tracks the caller in it
     try:
         return await wait_for(loop.run_in_executor(_THREADS, context.run, work), _GCS_SECONDS)
-    except asyncio.TimeoutError:
+    except TimeoutError:
         raise UnavailableError(f"Ray did not {what} within {_GCS_SECONDS:g} s") from None
     except RayError as error:
         raise UnavailableError(f"Ray failed to {what}: {error}") from None

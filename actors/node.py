@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import ray
 
@@ -34,8 +34,6 @@ from services.config import Settings, load
 from services.host.processor_time import LoadAwareDeadline
 from services.model.request_errors import NodeError, UnavailableError
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
-
-T = TypeVar("T")
 
 _SINGLETONS = (TOPOLOGY, LEADER, GATEWAY)
 _READY_SECONDS = 60.0
@@ -104,7 +102,7 @@ def _require_head(nodes: tuple[RayNode, ...]) -> None:
             ) from None
 
 
-async def _retry(call: Callable[[], Awaitable[T]], deadline: LoadAwareDeadline) -> T:
+async def _retry[T](call: Callable[[], Awaitable[T]], deadline: LoadAwareDeadline) -> T:
     """Retry a call to Ray until the deadline, because a newly started head may not respond immediately."""
     while True:
         try:

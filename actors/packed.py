@@ -7,12 +7,10 @@ of thousands of objects, those checks take as long as the pickling itself.
 from __future__ import annotations
 
 import pickle
-from typing import Any, Generic, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, cast
 
 
-class Packed(Generic[T]):
+class Packed[T]:
     """A wrapper that unpickles as the value that it contains."""
 
     __slots__ = ("value",)
@@ -24,6 +22,6 @@ class Packed(Generic[T]):
         return pickle.loads, (pickle.dumps(self.value, protocol=5),)
 
 
-def packed(value: T) -> T:
+def packed[T](value: T) -> T:
     """Wrap a value for use as the argument or the result of a remote call. It is not usable locally."""
     return cast(T, Packed(value))

@@ -12,7 +12,6 @@ therefore protect changes, in addition to orchestrator's authentication methods:
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import grp
 import hmac
@@ -185,7 +184,7 @@ async def _authenticate_by_token(node: Node, headers: Mapping[str, str]) -> Call
             return Caller(may_change=False, refusal=f"the token of {token.owner} has expired")
         if await is_revoked(node.store, token):
             return Caller(may_change=False, refusal=f"the token of {token.owner} was revoked")
-    except (NodeError, StoreError):
+    except NodeError, StoreError:
         return Caller(may_change=False)
     return Caller(token.owner)
 
@@ -221,7 +220,7 @@ async def _is_power_user(settings: Settings, user: str) -> bool:
     try:
         # The name service may query a directory over the network.
         groups = await wait_for(_GROUP_LOOKUPS.run(_unix_groups, user), _GROUP_LOOKUP_SECONDS)
-    except (asyncio.TimeoutError, OSError):
+    except TimeoutError, OSError:
         return False
     return not groups.isdisjoint(settings.PowerAuthGroups)
 
@@ -229,7 +228,7 @@ async def _is_power_user(settings: Settings, user: str) -> bool:
 def _unix_groups(user: str) -> frozenset[str]:
     try:
         group_ids = getgrouplist(user, pwd.getpwnam(user).pw_gid)
-    except (KeyError, OSError, ValueError):
+    except KeyError, OSError, ValueError:
         return frozenset()
     names = set()
     for group_id in group_ids:

@@ -139,7 +139,7 @@ class Broadcast:
             yield f"retry: {_RETRY_MS}\n\n".encode()
             while True:
                 yield self._drain(reader)
-                with suppress(asyncio.TimeoutError):
+                with suppress(TimeoutError):
                     await wait_for(reader.wake.wait(), _STATUS_INTERVAL_SECONDS)
                 reader.wake.clear()
         finally:

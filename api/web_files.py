@@ -85,7 +85,7 @@ class WebFiles:
                 etag = f'"{hashlib.sha256(plain).hexdigest()[:24]}"'
                 gzipped = b"" if file.suffix in _ALREADY_COMPRESSED else gzip.compress(plain, 9, mtime=0)
                 cached = self._files[file] = _CachedFile(modified_ns, kind, etag, plain, gzipped)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return cached
 

@@ -21,7 +21,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 FILES = ROOT / "scripts" / "package_files"
 
-PYTHON = "3.11"
+PYTHON = "3.14"
 GLIBC = (2, 28)
 """The oldest supported C library: that of RHEL 8. Wheels are chosen for it, and every binary is checked."""
 GLIBCXX = (3, 4, 25)
@@ -33,8 +33,8 @@ COMMANDS = ("orchestray", "orchestrator", "ray")
 
 HOST_LIBRARY = re.compile(r"(lib(c|m|dl|rt|util|pthread|gcc_s|stdc\+\+)|ld-linux-x86-64)\.so\.\d")
 UNUSED_STDLIB = (
-    *("site-packages", "config-*", "ensurepip", "idlelib", "lib2to3", "test", "tkinter", "turtle*", "curses"),
-    *("__pycache__", "_tkinter.*", "_curses*", "readline.*", "_crypt.*", "nis.*", "_test*"),
+    *("site-packages", "config-*", "ensurepip", "idlelib", "test", "tkinter", "turtle*", "curses"),
+    *("__pycache__", "_tkinter.*", "_curses*", "readline.*", "_test*"),
 )
 CA_BUNDLES = {
     "deb": "/etc/ssl/certs/ca-certificates.crt",

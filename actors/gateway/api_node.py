@@ -8,7 +8,6 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 import structlog
 
@@ -43,8 +42,6 @@ from services.registrations.request import Request
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-
-T = TypeVar("T")
 
 _SECRET_SECONDS = 5.0  # how long the forwarding secret is cached
 _APPLIED_SECONDS = 0.15  # a raft leader announces its commits to followers ten times a second
@@ -283,7 +280,7 @@ class ApiNode:
     async def acknowledge(self, which: RecoveryFilter, *, comment: str, owner: str) -> int:
         return await self._leader.acknowledge(which, comment, owner)
 
-    async def register(self, request: Request[T]) -> T:
+    async def register[T](self, request: Request[T]) -> T:
         result = await self._leader.register(request)
         if request.affects_topology:
             await self._catch_up()

@@ -244,5 +244,5 @@ class Gateway:
 async def _wait_until_stopped(server: Any, stopping: asyncio.Event) -> None:
     """Wait until the server stops. This replaces uvicorn's main loop, which wakes ten times a second."""
     while not await server.on_tick(0):
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await wait_for(stopping.wait(), _TICK_SECONDS)

@@ -72,7 +72,7 @@ def _own_certificate(file: str, _stamp: object) -> bytes:
         text = Path(file).read_text(encoding="ascii", errors="replace")
         begin, end = text.index(ssl.PEM_HEADER), text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)
         return ssl.PEM_cert_to_DER_cert(text[begin:end])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return b""
 
 

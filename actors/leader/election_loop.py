@@ -186,6 +186,6 @@ class ElectionLoop:
         if not isinstance(self.election, LeaseElection):
             raise UnavailableError("cannot acquire the lease: this node does not use lease-based election")
         self.election.wake_up()
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await wait_for(self._is_leader.wait(), _ACQUIRE_SECONDS)
         return self.lease() is not None

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Mapping
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from actors.actor_names import LEADER_LOCK
 from actors.handles import best_effort
@@ -50,8 +50,6 @@ from services.recovery.reason_events import NotRecovered
 from services.registrations.request import Request, RequestContext
 from services.store.errors import StoreError, StoreTimeoutError
 from services.store.recoveries import RecoveryFilter
-
-T = TypeVar("T")
 
 _ATTEMPTS = 3
 """The attempts for a manual recovery, because a concurrent recovery may finish without a promotion."""
@@ -225,7 +223,7 @@ class LeaderActor:
 
     # registrations
 
-    async def register(self, request: Request[T]) -> T:
+    async def register[T](self, request: Request[T]) -> T:
         """Apply a registration request, such as a downtime, to the store. Raises RefusedError."""
         running = self._require_leader()
         context = RequestContext(running.store, running.settings)
@@ -298,7 +296,7 @@ class LeaderActor:
         await self._raft_election().node.snapshot()
 
 
-async def translate_store_errors(work: Awaitable[T]) -> T:
+async def translate_store_errors[T](work: Awaitable[T]) -> T:
     """Await a store call. Raises UnavailableError if it failed, or RequestUnconfirmedError on a timeout."""
     try:
         return await work

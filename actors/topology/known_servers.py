@@ -128,7 +128,7 @@ class KnownServers:
             left = until - time.monotonic()
             if left <= 0:
                 return
-            with contextlib.suppress(asyncio.TimeoutError):
+            with contextlib.suppress(TimeoutError):
                 await wait_for(self._polled.wait(), left)
 
     async def handle_changes(self, changes: Changes) -> None:

@@ -32,7 +32,7 @@ def read_addresses(
         api = choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=False)
         nodes = _read_nodes(api, options, warn)
         clusters = [_read_cluster(api, hint, index) for index, hint in enumerate(hints)]
-    except (NoSuchRouteError, KeyError, TypeError):
+    except NoSuchRouteError, KeyError, TypeError:
         raise ValueError("the node cannot fill in this template: check -U, or upgrade all nodes") from None
     except ClientError as error:
         raise ValueError(str(error)) from None

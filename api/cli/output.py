@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from services.config import Settings
@@ -26,7 +26,7 @@ class Output:
 
     def say(self, text: str) -> None:
         """Print a message from the ``serve`` process itself."""
-        now = datetime.now(timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+        now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         self._print({"at": now, "kind": "serve", "message": text}, text)
 
     def event(self, event: Mapping[str, Any]) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 
 from api.cli.client.unix_socket import SCHEME, UnixConnection
 from services.config import Settings
-from services.host.tls_files import current_context
+from services.host.tls_files import client_context, current_context
 
 _MAX_REPLY_BYTES = 16 * 1024 * 1024
 _EVENT_WAIT_SECONDS = 20
@@ -49,9 +49,8 @@ class LocalNodeClient:
     def _new_context(self) -> ssl.SSLContext:
         """Trust the node's own certificate. Skip the host name check, as it is not issued for 127.0.0.1."""
         settings = self._settings
-        context = ssl.create_default_context(cafile=settings.SSLCertFile)
+        context = client_context(settings.SSLCertFile)
         context.check_hostname = False
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if settings.UseMutualTLS:
             context.load_cert_chain(settings.SSLCertFile, settings.SSLPrivateKeyFile or None)
         return context
@@ -70,7 +69,7 @@ class LocalNodeClient:
                 events = self.get(
                     f"api/events?since={last_seq}&wait={_EVENT_WAIT_SECONDS}", _EVENT_WAIT_SECONDS + 5
                 )
-            except (OSError, ValueError, http.client.HTTPException):
+            except OSError, ValueError, http.client.HTTPException:
                 time.sleep(0.5)
                 continue
             last_seq = events[-1]["Seq"] if events else last_seq

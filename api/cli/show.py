@@ -50,7 +50,7 @@ def run(words: Sequence[str]) -> int:
         )
     except BrokenPipeError:  # the reader has seen enough
         discard_output()
-    except (NoSuchRouteError, KeyError, TypeError):
+    except NoSuchRouteError, KeyError, TypeError:
         return _fail("the node does not report findings: check -U and ORCHESTRATOR_API, or upgrade the node")
     except (ClientError, OSError, ValueError) as error:
         return _fail(str(error))

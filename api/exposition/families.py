@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
-from typing import TypeVar
 
 from prometheus_client.exposition import generate_latest
 from prometheus_client.metrics_core import (
@@ -20,7 +19,7 @@ from services.monitoring.measuring.totals import Histogram
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-Labels = TypeVar("Labels", bound=str | tuple[str, ...])
+type Labels = str | tuple[str, ...]
 """The label values of one series. A single value does not need a tuple."""
 
 
@@ -32,14 +31,18 @@ def gauge(name: str, meaning: str, value: float) -> Metric:
     return GaugeMetricFamily(name, meaning, value=value)
 
 
-def gauges(name: str, meaning: str, names: str | tuple[str, ...], values: Mapping[Labels, float]) -> Metric:
+def gauges[L: Labels](
+    name: str, meaning: str, names: str | tuple[str, ...], values: Mapping[L, float]
+) -> Metric:
     family = GaugeMetricFamily(name, meaning, labels=_as_tuple(names))
     for labels, value in values.items():
         family.add_metric(_as_tuple(labels), value)
     return family
 
 
-def counter(name: str, meaning: str, names: str | tuple[str, ...], values: Mapping[Labels, float]) -> Metric:
+def counter[L: Labels](
+    name: str, meaning: str, names: str | tuple[str, ...], values: Mapping[L, float]
+) -> Metric:
     family = CounterMetricFamily(name, meaning, labels=_as_tuple(names))
     for labels, value in values.items():
         family.add_metric(_as_tuple(labels), value)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from typing import TypedDict
+
 from starlette.responses import Response
-from typing_extensions import TypedDict
 
 from api.replies import json_reply
 from api.routes.call import BadRequestError, Call, ToCall

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from typing import TypedDict
+
 from pydantic import TypeAdapter, ValidationError
 from starlette.responses import Response
-from typing_extensions import TypedDict
 
 from api.forwarding import read_body
 from api.routes.call import BadRequestError, ToCall

@@ -149,12 +149,12 @@ async def resolve(call: ToCall, host: str, port: str) -> Response:
         writer = await wait_for(_connect(key, call.settings.MySQLTopologyAllowedNetworks), limit_seconds)
     except ConnectError as error:
         return call.error(str(error))
-    except asyncio.TimeoutError:
+    except TimeoutError:
         return call.error(f"{key} did not accept a connection within {limit_seconds} s")
     except (OSError, ValueError) as error:  # ValueError: the text is not a host name
         return call.error(f"Cannot connect to {key}: {error}")
     writer.close()
-    with contextlib.suppress(OSError, asyncio.TimeoutError):
+    with contextlib.suppress(OSError, TimeoutError):
         await wait_for(writer.wait_closed(), limit_seconds)
     return call.ok("Instance resolved", key_to_wire(key))
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 
 from starlette.responses import Response
 
@@ -36,14 +35,15 @@ _QUEUES: dict[str, Callable[[CheckSample], bool]] = {
     "DEADINSTANCES": lambda check: bool(check.error),
 }
 _SECONDS_MAX = 24 * 3600
-_Sample = TypeVar("_Sample", CheckSample, QuerySample, FlushSample)
 
 
 def _requested_seconds(call: Call) -> int:
     return min(call.number(call.param("seconds"), "a number of seconds"), _SECONDS_MAX)
 
 
-def _recent(call: Call, samples: Iterable[_Sample]) -> list[_Sample]:
+def _recent[Sample: (CheckSample, QuerySample, FlushSample)](
+    call: Call, samples: Iterable[Sample]
+) -> list[Sample]:
     """Return the samples that were taken in the requested period."""
     since = time.time() - _requested_seconds(call)
     return [sample for sample in samples if sample.at >= since]

@@ -5,11 +5,10 @@ Path parameters are written as ``:name`` and are passed to the handler as string
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from fastapi import APIRouter, Depends, Request
@@ -70,7 +69,7 @@ async def _audit_request(call: ToCall) -> None:
     address = f"{quote(request.scope['path'], safe='/:')}?{urlencode(query, safe='/:')}".removesuffix("?")
     line = f"{request.method} {address[:_AUDITED_CHARACTERS]}"
     if call.node.status().is_leader:
-        with contextlib.suppress(NodeError, StoreError, asyncio.TimeoutError):
+        with contextlib.suppress(NodeError, StoreError, TimeoutError):
             await wait_for(call.node.register(AuditRequest(line=line, by=call.by)), _AUDIT_SECONDS)
             return
     call.node.events.append("request", f"{line}, by {call.by}", at=utc_now())
@@ -109,10 +108,7 @@ def change_router(*, here: bool = False, audits: bool = True) -> APIRouter:
     return APIRouter(dependencies=[Depends(check) for check in checks], route_class=kind)
 
 
-Handler = TypeVar("Handler", bound=Callable[..., Awaitable[Response]])
-
-
-def route(
+def route[Handler: Callable[..., Awaitable[Response]]](
     router: APIRouter, *paths: str, reply: Reply | None = None, query: Mapping[str, Parameter] | None = None
 ) -> Callable[[Handler], Handler]:
     """Register a handler under each path for ``GET`` and ``HEAD``, and also ``POST`` if it makes changes.

@@ -54,7 +54,7 @@ async def _recovery_url(call: Call, text: str) -> str:
     try:
         criteria = RecoveryFilter(id=call.number(text, "an id"))
         matches = await call.node.store.recoveries.page(criteria, now=utc_now())
-    except (BadRequestError, StoreError):
+    except BadRequestError, StoreError:
         return "recoveries"
     return f"recovery/{matches[0].uid}" if matches else "recoveries"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing_extensions import TypedDict
+from typing import TypedDict
 
 from api.wire.codecs import key_to_wire
 from api.wire.json_types import Key

@@ -13,9 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from operator import attrgetter, itemgetter
-from typing import Any
-
-from typing_extensions import TypedDict
+from typing import Any, TypedDict
 
 from api.wire import json_types
 from api.wire.channels import CHANNELS, THREAD_STATE

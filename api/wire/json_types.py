@@ -6,9 +6,7 @@ own types from their field tables.
 
 from __future__ import annotations
 
-from typing import Any, Literal
-
-from typing_extensions import TypedDict
+from typing import Any, Literal, TypedDict
 
 PromotionRule = Literal["must", "prefer", "neutral", "prefer_not", "must_not"]
 

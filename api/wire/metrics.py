@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any, cast
 
 from api.wire import json_types
@@ -19,7 +19,7 @@ _MIN_WITHOUT_SAMPLES = 9e9
 
 def _format_time(at: float) -> str:
     """Format a Unix time as RFC 3339 with nanoseconds."""
-    whole = datetime.fromtimestamp(int(at), timezone.utc).strftime("%Y-%m-%dT%H:%M:%S")
+    whole = datetime.fromtimestamp(int(at), UTC).strftime("%Y-%m-%dT%H:%M:%S")
     return f"{whole}.{int((at - int(at)) * _NANOSECONDS):09d}Z"
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import Enum, StrEnum
 
 
-class AnalysisCode(str, Enum):
+class AnalysisCode(StrEnum):
     """A problem or structure warning that the analysis can report. The value is the code in the HTTP API.
 
     `services.analysis.catalog` has the meaning, the severity and the remedy of each.

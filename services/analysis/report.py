@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from services.analysis.catalog import Severity, severity_of
 from services.analysis.codes import AnalysisCode, Emergency, RecoveryKind
@@ -388,4 +388,4 @@ def seconds_after_downtime(finding: ReplicationAnalysis, unix_now: float) -> int
         end = datetime.fromisoformat(finding.downtime_end_timestamp.removesuffix("Z"))
     except ValueError:
         return 0
-    return int(unix_now - end.replace(tzinfo=end.tzinfo or timezone.utc).timestamp())
+    return int(unix_now - end.replace(tzinfo=end.tzinfo or UTC).timestamp())

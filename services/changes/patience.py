@@ -6,17 +6,15 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 from services.host.timeouts import MINIMUM_CALL_SECONDS
 from services.model.request_errors import RequestUnconfirmedError, UnavailableError
 
-T = TypeVar("T")
 _BUSY_SECONDS = 25.0
 _RETRY_SECONDS = 0.2
 
 
-async def patiently(call: Callable[[], Awaitable[T]]) -> T:
+async def patiently[T](call: Callable[[], Awaitable[T]]) -> T:
     """Give an idempotent call to an actor more time, and repeat it if that actor restarts meanwhile."""
     deadline = time.monotonic() + _BUSY_SECONDS
     token = MINIMUM_CALL_SECONDS.set(_BUSY_SECONDS)  # a repeated call would be just as slow, and add load

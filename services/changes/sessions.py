@@ -89,7 +89,7 @@ class Sessions:
             return None
         try:
             return await FencedSession.on(connection, self._login, self._lease, timeout=timeout)
-        except (LostError, ConnectError):
+        except LostError, ConnectError:
             return None
 
     async def _log_in(self, key: InstanceKey, timeout: float) -> FencedSession:

@@ -86,7 +86,7 @@ def _included_files(line: str, place: str, folder: Path) -> list[Path]:
         return [named]
     try:
         return sorted(file for file in named.iterdir() if file.suffix == ".cnf")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise ConfigurationError(
             [f"{place}: !includedir: {named} cannot be listed; correct the path"]
         ) from None

@@ -66,11 +66,7 @@ def read_json_object(path: Path) -> tuple[JsonObject, list[str]]:
             return value, warnings
         problem = f"{path}: is not a JSON object; it must begin with {{ and end with }}"
     except json.JSONDecodeError as error:
-        comma = _find_trailing_comma(text, error.pos)
-        if comma is None:
-            problem = _location(path, text, error.pos) + _describe_syntax_error(text, error)
-        else:
-            problem = _location(path, text, comma) + "trailing comma before the closing bracket; remove it"
+        problem = _location(path, text, error.pos) + _describe_syntax_error(text, error)
     except _ConstantError:
         at = next((match.start() for match in re.finditer(_CONSTANT, text) if match[1]), 0)
         problem = _location(path, text, at) + "NaN and Infinity are not valid JSON; write a number"
@@ -136,24 +132,11 @@ def _location(path: Path, text: str, position: int) -> str:
     return f"{path}: line {line}, column {column}: "
 
 
-def _find_trailing_comma(text: str, position: int) -> int | None:
-    """Return the position of the trailing comma that caused a decoder error, or None for other errors.
-
-    Python reports the position of the bracket up to 3.12, and that of the comma from 3.13.
-    """
-    if text[position : position + 1] == ",":
-        comma, after = position, text[position + 1 :].lstrip()
-    else:
-        before = text[:position].rstrip()
-        if not before.endswith(","):
-            return None
-        comma, after = len(before) - 1, text[position:].lstrip()
-    return comma if after.startswith(("}", "]")) else None
-
-
 def _describe_syntax_error(text: str, error: json.JSONDecodeError) -> str:
     """Return a hint for a common syntax error, or else the decoder's message."""
     after = text[error.pos :].lstrip()
+    if after.startswith(",") and after[1:].lstrip().startswith(("}", "]")):
+        return "trailing comma before the closing bracket; remove it"
     if after.startswith(("//", "/*", "#")):
         return "JSON does not allow comments; remove the comment"
     if after.startswith("'"):

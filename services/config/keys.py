@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields
-from typing import Any, TypeVar
+from typing import Any
 
 from services.config.kinds import Kind, SecretText
 
-T = TypeVar("T")
 _META = "key"
 
 UNSUPPORTED = "orchestray does not support this"
@@ -41,7 +40,7 @@ class Key:
         return isinstance(self.kind, SecretText)
 
 
-def key(
+def key[T](
     kind: Kind[T],
     default: T,
     meaning: str = "",

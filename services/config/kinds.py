@@ -14,13 +14,10 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 from services.config.errors import DEFAULT, IgnoredValueError, InvalidValueError, SuspiciousValueError
 from services.config.values import FrozenMap, Secret
-
-T = TypeVar("T")
-V = TypeVar("V")
 
 _MAX_DISPLAY_CHARS = 80
 _INT32_MAX = 2**31 - 1
@@ -32,7 +29,7 @@ Check = Callable[[str], str | None]
 """A validator that raises InvalidValueError for an invalid string, and may return a normalised string."""
 
 
-class Kind(ABC, Generic[T]):
+class Kind[T](ABC):
     __slots__ = ()
     label: ClassVar[str]
 
@@ -49,7 +46,7 @@ def display_value(value: object) -> str:
     """Format a value for an error message as truncated ASCII JSON, with credentials in URLs masked."""
     try:
         text = json.dumps(value)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         text = type(value).__name__
     text = _USER_INFO.sub("//***@", text)
     return text if len(text) <= _MAX_DISPLAY_CHARS else text[:_MAX_DISPLAY_CHARS] + "…"
@@ -300,7 +297,7 @@ class TextList(Kind[tuple[str, ...]]):
         return tuple(entries)
 
 
-class Map(Kind[FrozenMap[V]]):
+class Map[V](Kind[FrozenMap[V]]):
     """A JSON object whose names are validated by ``check`` and whose values have the kind ``values``."""
 
     __slots__ = ("check", "values")

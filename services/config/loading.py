@@ -166,7 +166,7 @@ def _existing_paths(locations: Collection[Path]) -> list[Path]:
     for path in locations:
         try:
             path.stat()
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
         except OSError:
             pass

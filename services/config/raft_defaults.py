@@ -122,7 +122,7 @@ def _resolve_hosts(hosts: set[str]) -> dict[str, set[str]]:
     def look_up(host: str) -> None:
         try:
             addresses[host] = {str(answer[4][0]) for answer in socket.getaddrinfo(host, None)}
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             return
 
     threads = [Thread(target=look_up, args=(host,), daemon=True) for host in hosts]

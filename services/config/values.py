@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
-from typing import Generic, TypeVar
-
-V = TypeVar("V")
 
 
 class Secret:
@@ -46,7 +43,7 @@ class Secret:
         return Secret, (self.__text,)  # settings are pickled for other processes
 
 
-class FrozenMap(Mapping[str, V], Generic[V]):
+class FrozenMap[V](Mapping[str, V]):
     """A read-only, hashable map that can be pickled (``MappingProxyType`` cannot)."""
 
     __slots__ = ("_items",)

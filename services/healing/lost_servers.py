@@ -186,7 +186,7 @@ async def _gtids_through_binlog(session: FencedSession, file: str) -> str:
     try:
         next_file = quoted_file(f"{base}.{int(number) + 1:06d}")
         events = await session.read(f"SHOW BINLOG EVENTS IN {next_file} LIMIT 3")
-    except (StatementError, ValueError):
+    except StatementError, ValueError:
         return ""
     return next(
         (row["Info"].strip("[]") for row in events if row["Event_type"] in ("Previous_gtids", "Gtid_list")),

@@ -6,6 +6,7 @@ Import this module lazily, because aiohttp is slow to load.
 from __future__ import annotations
 
 import socket
+import ssl
 from functools import cache
 from typing import Any
 
@@ -13,13 +14,15 @@ from aiohttp import TCPConnector
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from services.host.lookups import Lookups
+from services.host.tls_files import client_context
 
 _THREADS = 8
+_SYSTEM_TLS = client_context()
 
 
-def http_connector(system: str, **options: Any) -> TCPConnector:
+def http_connector(system: str, tls: ssl.SSLContext | None = None, **options: Any) -> TCPConnector:
     """Create a connector that resolves names in a thread pool dedicated to the external ``system``."""
-    return TCPConnector(resolver=_resolver_for(system), **options)
+    return TCPConnector(resolver=_resolver_for(system), ssl=tls or _SYSTEM_TLS, **options)
 
 
 @cache

@@ -12,9 +12,7 @@ import socket
 import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _PENDING_MAX = 4096
 
@@ -27,7 +25,7 @@ class Lookups:
         self._lock = threading.Lock()
         self._waiting: dict[Hashable, set[asyncio.Future[Any]]] = {}
 
-    async def run(self, query: Callable[..., T], *arguments: Hashable) -> T:
+    async def run[T](self, query: Callable[..., T], *arguments: Hashable) -> T:
         """Run a lookup in a thread. Raises its error, or OSError if too many distinct lookups are pending."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         with self._lock:

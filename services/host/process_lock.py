@@ -55,7 +55,7 @@ def read_lock_holder(path: Path) -> tuple[int, int] | None:
     """Return the lock holder's PID and start time (clock ticks since boot), or None if it is not running."""
     try:
         pid, started = (int(part) for part in path.read_text().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return (pid, started) if _start_time(pid) == started else None
 

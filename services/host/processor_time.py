@@ -65,7 +65,7 @@ def _state(process: Path) -> str:
     """Return the state letter of a process or thread, or "Z" (zombie) if it has exited."""
     try:
         return (process / "stat").read_text().rpartition(")")[2].split()[0]
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return "Z"
 
 
@@ -75,7 +75,7 @@ def _cpu_times(pid: int) -> dict[str, tuple[int, int]]:
     for thread in _threads(pid):
         try:
             ran, waited, _ = (thread / "schedstat").read_text().split()
-        except (OSError, ValueError):  # the thread has exited, or the kernel keeps no statistics
+        except OSError, ValueError:  # the thread has exited, or the kernel keeps no statistics
             continue
         times[thread.name] = int(ran), int(waited)
     return times
@@ -106,6 +106,6 @@ def _contention() -> float:
     """Return the number of runnable threads per CPU, but at least 1."""
     try:
         runnable = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[0])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return 1.0
     return max(1.0, runnable / (os.cpu_count() or 1))

@@ -27,7 +27,7 @@ def measure(host: str, connected: socket.socket) -> None:
     try:
         info = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size)
         (microseconds,) = _MIN_RTT.unpack(info)
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return
     if microseconds == _NOT_MEASURED:
         return

@@ -13,7 +13,7 @@ def open_pidfd(pid: int) -> int | None:
         return os.pidfd_open(pid) if hasattr(signal, "pidfd_send_signal") else None
     except ProcessLookupError:
         raise
-    except (AttributeError, OSError):
+    except AttributeError, OSError:
         return None
 
 

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 _CANCEL_AGAIN_SECONDS = 0.1
 
 
 class TaskSet(set[asyncio.Task[Any]]):
     """Holds references to running tasks, which the event loop does not protect from garbage collection."""
 
-    def start(self, work: Awaitable[T]) -> asyncio.Task[T]:
+    def start[T](self, work: Awaitable[T]) -> asyncio.Task[T]:
         """Run ``work`` as a task, and remove the task from the set when it finishes."""
         task = asyncio.ensure_future(work)
         self.add(task)

@@ -1,26 +1,21 @@
-"""A replacement for ``asyncio.wait_for`` that never swallows a cancellation."""
+"""A replacement for ``asyncio.wait_for`` that loses no result, such as an open connection."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from typing import TypeVar
-
-T = TypeVar("T")
 
 MINIMUM_CALL_SECONDS = ContextVar("MINIMUM_CALL_SECONDS", default=0.0)
 """Raises the timeouts of the current task's calls to actors."""
 
 
-async def wait_for(
+async def wait_for[T](
     work: Awaitable[T], seconds: float | None, *, release: Callable[[T], object] | None = None
 ) -> T:
-    """Await ``work``; after ``seconds``, cancel it and raise ``asyncio.TimeoutError``.
+    """Await ``work``; after ``seconds``, cancel it and raise ``TimeoutError``.
 
-    Before Python 3.12, ``asyncio.wait_for`` ignores a cancellation that arrives just as the work finishes. An
-    enclosing loop then runs forever and blocks any task that awaits it. This function propagates the
-    cancellation instead, and passes the unused result to ``release``.
+    If the caller is cancelled just as the work finishes, the unused result is passed to ``release``.
     """
     future = asyncio.ensure_future(work)
     try:
@@ -34,11 +29,11 @@ async def wait_for(
     if not future.done():
         await _cancel(future)
         if future.cancelled():
-            raise asyncio.TimeoutError
+            raise TimeoutError
     return future.result()
 
 
-async def _cancel(future: asyncio.Future[T]) -> None:
+async def _cancel[T](future: asyncio.Future[T]) -> None:
     future.cancel()
     await asyncio.wait({future})
     if not future.cancelled():

@@ -5,13 +5,13 @@ They have a fixed width, so string comparison orders them the same way in every 
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 _FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 
 
 def utc_now() -> str:
-    return datetime.now(timezone.utc).strftime(_FORMAT)
+    return datetime.now(UTC).strftime(_FORMAT)
 
 
 def validate_timestamp(text: str) -> str:
@@ -30,7 +30,7 @@ def add_seconds(text: str, seconds: float) -> str:
 
 def seconds_until(text: str) -> float:
     """Return the seconds from now until the timestamp. The result is negative for a time in the past."""
-    return (_parse(text) - datetime.now(timezone.utc)).total_seconds()
+    return (_parse(text) - datetime.now(UTC)).total_seconds()
 
 
 def seconds_between(earlier: str, later: str) -> float:
@@ -39,6 +39,6 @@ def seconds_between(earlier: str, later: str) -> float:
 
 def _parse(text: str) -> datetime:
     try:
-        return datetime.strptime(text, _FORMAT).replace(tzinfo=timezone.utc)
+        return datetime.strptime(text, _FORMAT).replace(tzinfo=UTC)
     except ValueError:
         raise ValueError(f"{text!r} is not a time in UTC such as 2026-11-22T20:46:24Z") from None

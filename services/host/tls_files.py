@@ -45,6 +45,17 @@ def file_stamp(file: str) -> Stamp:
     return stat.st_ino, stat.st_size, stat.st_mtime_ns
 
 
+def client_context(ca_file: str = "") -> ssl.SSLContext:
+    """Return a context that trusts ``ca_file``, or else the system's CAs. Raises OSError.
+
+    Like curl, it accepts certificates without key usages or key identifiers. Python's default refuses them,
+    and with them those that MySQL generates and many CAs that were made with ``openssl``.
+    """
+    context = ssl.create_default_context(cafile=local_path(ca_file) or None)  # noqa: TID251
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
 def current_context(
     purpose: Hashable, files: Iterable[str], make: Callable[[], ssl.SSLContext]
 ) -> ssl.SSLContext:

@@ -113,7 +113,7 @@ class ReadinessTests:
     async def _test_if_possible(self, cluster: Cluster) -> None:
         try:
             await self._test(cluster, Occasion.ROUTINE)
-        except (MySQLError, StoreError, RefusedError):  # other findings and the node's health report these
+        except MySQLError, StoreError, RefusedError:  # other findings and the node's health report these
             return
 
     async def _test(self, cluster: Cluster, occasion: Occasion) -> LoginTest:

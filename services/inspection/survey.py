@@ -26,7 +26,7 @@ async def survey(settings: Settings, seeds: Collection[InstanceKey]) -> Inventor
     """Discover the topologies of the seed servers. A server not read within a minute has no check outcome."""
     discovery = _Discovery(settings)
     try:
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await wait_for(discovery.run(seeds), _LIMIT_SECONDS)
     finally:
         await asyncio.gather(*(watcher.stop() for watcher in discovery.watchers.values()))

@@ -1,9 +1,9 @@
 """The privileges that plan steps and optional features require, independent of the server's flavour."""
 
-from enum import Enum
+from enum import Enum, StrEnum
 
 
-class Feature(str, Enum):
+class Feature(StrEnum):
     """An optional feature that needs more privileges than a failover does."""
 
     REJOIN = "rejoin"

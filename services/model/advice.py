@@ -14,7 +14,7 @@ from services.model.advice_kinds import AdviceKind
 from services.model.keys import NO_KEY, InstanceKey
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing import Self
 
 
 @dataclass(frozen=True, slots=True)

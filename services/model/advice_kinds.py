@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 
-class AdviceKind(str, Enum):
+class AdviceKind(StrEnum):
     NONE = ""
 
     # why a failure is not recovered

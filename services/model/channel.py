@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import fields
-from enum import Enum
+from enum import StrEnum
 from operator import attrgetter
 
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
@@ -58,7 +58,7 @@ _TRANSIENT_ERRNOS = NETWORK_ERRNOS | {
 }
 
 
-class ThreadState(str, Enum):
+class ThreadState(StrEnum):
     """The state of a replication thread. The API shows the members as -1, 0, 1 and 2, in that order."""
 
     NO_THREAD = "none"

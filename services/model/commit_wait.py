@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from enum import Enum
+from enum import StrEnum
 from typing import NamedTuple
 
 from services.model.value import Value
 
 
-class WaitCause(str, Enum):
+class WaitCause(StrEnum):
     """The reason why a commit waits, in priority order: a wait for a semi-sync ACK blocks other sessions."""
 
     ACKNOWLEDGEMENT = "acknowledgement"  # from a semi-sync replica

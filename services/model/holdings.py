@@ -51,7 +51,7 @@ def executed_by(instance: Instance, *, like: TransactionSet) -> TransactionSet:
         if isinstance(like, LogPrefix):
             return LogPrefix.up_to(instance.self_coordinates)
         return parse_gtids(instance.executed, mariadb=isinstance(like, MariadbGtidSet))
-    except (GtidSyntaxError, IncomparableCoordinatesError):
+    except GtidSyntaxError, IncomparableCoordinatesError:
         return like - like
 
 

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 from services.model.abilities import Feature
 from services.model.addresses import OUTSIDE_NETWORKS
@@ -36,7 +36,7 @@ from services.model.value import Value
 __all__ = ["CheckOutcome", "Instance", "Observation", "Predecessor", "ThreadState"]
 
 
-class CheckOutcome(str, Enum):
+class CheckOutcome(StrEnum):
     """The outcome of a server check, which consists of connecting, the handshake and a poll."""
 
     OK = "ok"

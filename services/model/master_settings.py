@@ -11,14 +11,14 @@ import hashlib
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 from operator import ne
 
 SettingValues = tuple[tuple[str, str], ...]
 """The names and values of a server's settings that differ from `Setting.usual`."""
 
 
-class Effect(str, Enum):
+class Effect(StrEnum):
     CLOSED = "closed"
     """An ordinary account cannot connect or commit, or InnoDB runs in forced recovery."""
     WEAKER = "weaker"

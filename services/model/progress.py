@@ -81,7 +81,7 @@ def progress_fields(instance: Instance, progress: Progress) -> dict[str, Any]:
     """Return the changes that give the instance this progress."""
     changes, channels = structs.asdict(progress), instance.channels
     listed = (progress,) if progress.channels is None else progress.channels
-    changes["channels"] = tuple(map(_with_progress, channels, listed)) + channels[len(listed) :]
+    changes["channels"] = tuple(map(_with_progress, channels, listed, strict=False)) + channels[len(listed) :]
     return changes
 
 

@@ -11,11 +11,10 @@ import operator
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 Bounds = tuple[int, ...]
 _SENTINEL = 1 << 128  # greater than any bound
-_Set = TypeVar("_Set", bound="TransactionSet")
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -33,28 +32,28 @@ class TransactionSet:
     def __bool__(self) -> bool:
         return bool(self._runs)
 
-    def __or__(self: _Set, other: _Set) -> _Set:
+    def __or__[S: TransactionSet](self: S, other: S) -> S:
         return self._combined(other, operator.or_)
 
-    def __and__(self: _Set, other: _Set) -> _Set:
+    def __and__[S: TransactionSet](self: S, other: S) -> S:
         return self._combined(other, operator.and_)
 
-    def __sub__(self: _Set, other: _Set) -> _Set:
+    def __sub__[S: TransactionSet](self: S, other: S) -> S:
         return self._combined(other, operator.gt)  # True > False: in this set, but not in the other
 
-    def __ge__(self: _Set, other: _Set) -> bool:
+    def __ge__[S: TransactionSet](self: S, other: S) -> bool:
         return self.contains(other)
 
-    def __le__(self: _Set, other: _Set) -> bool:
+    def __le__[S: TransactionSet](self: S, other: S) -> bool:
         return other.contains(self)
 
-    def __gt__(self: _Set, other: _Set) -> bool:
+    def __gt__[S: TransactionSet](self: S, other: S) -> bool:
         return self != other and self.contains(other)
 
-    def __lt__(self: _Set, other: _Set) -> bool:
+    def __lt__[S: TransactionSet](self: S, other: S) -> bool:
         return self != other and other.contains(self)
 
-    def contains(self: _Set, other: _Set) -> bool:
+    def contains[S: TransactionSet](self: S, other: S) -> bool:
         """Return whether this set has every transaction of ``other``, like ``GTID_SUBSET(other, self)``."""
         mine = dict(self._runs)
         return all(_covers(mine.get(source, ()), bounds) for source, bounds in other._runs)
@@ -75,7 +74,7 @@ class TransactionSet:
         """Return the half-open intervals of each source."""
         return {source: list(intervals_of(bounds)) for source, bounds in self._runs}
 
-    def _combined(self: _Set, other: _Set, keep: Callable[[bool, bool], bool]) -> _Set:
+    def _combined[S: TransactionSet](self: S, other: S, keep: Callable[[bool, bool], bool]) -> S:
         if type(other) is not type(self):
             raise TypeError(f"cannot combine {type(self).__name__} and {type(other).__name__}")
         if self._runs == other._runs:  # fast path for the usual case

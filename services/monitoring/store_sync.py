@@ -96,7 +96,7 @@ class StoreSync:
         for stored in await self._store.instances.load_all():
             try:
                 known.append(instance_from_json(stored.facts))
-            except (ValueError, TypeError, KeyError):
+            except ValueError, TypeError, KeyError:
                 known.append(Instance(key=stored.key))
         self._inventory.restore(known, time.monotonic())
         await self._synchronise()

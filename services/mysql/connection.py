@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 import pymysql
 from pymysql.cursors import DictCursor
@@ -56,7 +56,6 @@ from services.mysql.protocol.text_protocol import PING, QUIT, ErrorReply, Malfor
 __all__ = ["Connection", "Login", "Row", "TlsFiles", "tls_context"]
 
 Row = dict[str, Any]
-T = TypeVar("T")
 
 _GREETING_ROUND_TRIPS = 2
 _AUTHENTICATION_ROUND_TRIPS = 6  # TLS, authentication plugin switch, key exchange, session settings
@@ -340,7 +339,7 @@ class Connection:
             self._exchange.release()
             self._exchange = None
 
-    async def _run_in_thread(self, work: Callable[[], T], timeout: float) -> T:
+    async def _run_in_thread[T](self, work: Callable[[], T], timeout: float) -> T:
         if self._exchange is not None:
             self._release_exchange()
             with contextlib.suppress(OSError):  # the driver will report a closed socket
@@ -373,7 +372,7 @@ class Connection:
             text = f"the server's packets are malformed ({type(error).__name__})"
             raise ConnectError(self.key, CheckOutcome.NOT_MYSQL, text) from None
 
-    def _thread_main(self, work: Callable[[], T]) -> T:
+    def _thread_main[T](self, work: Callable[[], T]) -> T:
         try:
             return work()
         finally:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from dataclasses import dataclass, field, replace
 
-from services.host.tls_files import current_context, local_path
+from services.host.tls_files import client_context, current_context, local_path
 from services.model.addresses import endpoint_matches
 from services.model.keys import InstanceKey
 
@@ -100,11 +100,10 @@ def tls_context(files: TlsFiles) -> ssl.SSLContext:
 
 def _new_context(files: TlsFiles) -> ssl.SSLContext:
     if files.verifies_server or any(files.paths):
-        context = ssl.create_default_context(cafile=local_path(files.ca) or None)
+        context = client_context(files.ca)
     else:  # loading the system's CAs blocks the event loop, on a busy host until a change's sessions expire
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # An auto-generated server certificate contains no host name and fails strict verification.
-    context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", ssl.VerifyFlags(0))
+    # An auto-generated server certificate contains no host name.
     context.check_hostname = files.verify and files.verifies_name
     context.verify_mode = ssl.CERT_REQUIRED if files.verifies_server else ssl.CERT_NONE
     if files.certificate:

@@ -45,7 +45,7 @@ def _expires_at(file: str, _stamp: object, is_authority: bool) -> float | None:
 
     try:
         certificates = x509.load_pem_x509_certificates(Path(file).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None  # the code that uses the file reports the error
     times = [certificate.not_valid_after_utc.timestamp() for certificate in certificates]
     return max(times) if is_authority else min(times)

@@ -82,7 +82,7 @@ class EventLog:
             arrived = self._arrived
             try:
                 await wait_for(arrived.wait(), timeout_seconds)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 return ()
             events = self.since(seq)
         return events

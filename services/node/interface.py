@@ -11,7 +11,7 @@ An implementation guarantees the following:
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from services.analysis import ReplicationAnalysis
 from services.analysis.changelog import AnalysisChangelog
@@ -31,8 +31,6 @@ from services.planning.setup.model import ServerSetup
 from services.registrations.request import Request
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-
-T = TypeVar("T")
 
 
 class Node(Protocol):
@@ -164,7 +162,7 @@ class Node(Protocol):
         """Acknowledge the matching unacknowledged recoveries, and return their number."""
         ...
 
-    async def register(self, request: Request[T]) -> T:
+    async def register[T](self, request: Request[T]) -> T:
         """Apply a registration request on all nodes. The request determines the type of the result."""
         ...
 

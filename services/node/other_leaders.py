@@ -45,5 +45,5 @@ async def _claims_leadership(row: NodeRow, settings: Settings) -> bool:
             tls=peer_tls_context(settings),
         )
         return (await request_challenge(target, timeout=_ASK_SECONDS)).is_leader
-    except (NodeError, OSError):
+    except NodeError, OSError:
         return False

@@ -59,7 +59,7 @@ class RecoveryTotals:
         entries = await self._store.journal.entries(ended.uid)
         try:
             explained = read_explanation(entries)
-        except (ValueError, KeyError, TypeError):  # written by another version
+        except ValueError, KeyError, TypeError:  # written by another version
             explained = StoredExplanation()
         outage = outage_seconds(ended.started_at, explained, facts_from_journal(entries))
         if outage is not None and ended.is_successful:

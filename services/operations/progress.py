@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 
 from services.changes.journal.plans import OPERATION_KIND, decode_steps, encode_steps
 from services.model.records.recoveries import JournalEntry, JournalPhase, Recovery
@@ -21,7 +21,7 @@ REQUEST_KIND = "request"
 """The kind of the first journal entry, which holds the requester and the planned steps."""
 
 
-class StepState(str, Enum):
+class StepState(StrEnum):
     WAITING = "waiting"
     RUNNING = "running"
     DONE = "done"

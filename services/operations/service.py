@@ -174,7 +174,7 @@ class OperationService:
         try:
             saving = saver.save(server, errant, directory=directory, login=login(settings))
             saved = await wait_for(saving, _SAVE_SECONDS)
-        except (SaveError, asyncio.TimeoutError) as error:
+        except (TimeoutError, SaveError) as error:
             return f"the errant transactions were not saved: {str(error) or 'it took too long'}"
         await report_saved(self._runner, saved, server.key, change.view.cluster.name)
         return ""

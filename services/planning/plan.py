@@ -5,9 +5,9 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum
+from enum import StrEnum
 from itertools import count, groupby
-from typing import Any, TypeVar
+from typing import Any
 
 from services.model.advice import Advice
 from services.model.advice_kinds import AdviceKind
@@ -22,7 +22,6 @@ PLAN_CHANGED = Advice(
     "plan it again",
     kind=AdviceKind.PLAN_CHANGED,
 )
-_Options = TypeVar("_Options", bound=StepOptions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +80,7 @@ class Step:
         elif not isinstance(self.options, expected):
             raise TypeError(f"{self.kind.value} takes {expected.__name__}, not {self.options}")
 
-    def options_as(self, family: type[_Options]) -> _Options:
+    def options_as[Options: StepOptions](self, family: type[Options]) -> Options:
         assert isinstance(self.options, family), f"{self.kind.value} has no {family.__name__}"
         return self.options
 
@@ -209,7 +208,7 @@ class FailoverPlan(Plan):
     """Standby semi-sync replicas, best first, to replace any that fail to connect to the new master."""
 
 
-class RefusalCode(str, Enum):
+class RefusalCode(StrEnum):
     """The reason why no replica is promoted. The values are stored in recovery records."""
 
     ACKNOWLEDGED_WRITES_MISSING = "acknowledged-writes-missing"

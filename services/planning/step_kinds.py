@@ -6,7 +6,7 @@ executor fails if a step kind lacks any of these parts.
 
 from __future__ import annotations
 
-from enum import Enum, auto
+from enum import Enum, StrEnum, auto
 
 from services.model.abilities import Ability
 from services.planning.step_options import (
@@ -53,7 +53,7 @@ class Undo(Enum):
     EXTERNAL = auto()
 
 
-class StepKind(str, Enum):
+class StepKind(StrEnum):
     """The type of a step. The value is its name in the journal and the API."""
 
     _value_: str

@@ -10,11 +10,10 @@ import json
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass
-from enum import Enum
-from typing import ClassVar
+from enum import StrEnum
+from typing import ClassVar, Self
 
 import msgspec
-from typing_extensions import Self
 
 from services.model.coordinates import BinlogCoordinates
 from services.model.external_channel import ExternalChannel
@@ -23,7 +22,7 @@ from services.model.records.durability_record import DurabilityRecord
 from services.model.scheduled_event import ScheduledEvent
 
 
-class Threads(str, Enum):
+class Threads(StrEnum):
     """The replication threads that run after a step has changed a channel."""
 
     DEFAULT = ""

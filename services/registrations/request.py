@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 from services.config import Settings
 from services.host.times import utc_now
@@ -13,9 +13,6 @@ from services.model.records.recoveries import AuditEntry
 from services.model.request_errors import RefusedError
 from services.store.schema import LONGEST_NAME, LONGEST_TEXT, LONGEST_WORD
 from services.store.store import Store
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 AGREED_CHARACTERS_MAX = 300_000
 """The maximum size of one raft command, in characters."""
@@ -35,7 +32,7 @@ class RequestContext:
             at=self.now, type=kind, instance=key, message=f"{message}, by {by}" if by else message
         )
 
-    def add_event(self, entry: AuditEntry, *, if_true: T) -> T:
+    def add_event[T](self, entry: AuditEntry, *, if_true: T) -> T:
         """Publish the entry as an event if the result ``if_true`` shows a change, and return that result."""
         if if_true:
             self.events.append(entry)
@@ -43,7 +40,7 @@ class RequestContext:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Request(ABC, Generic[T_co]):
+class Request[R](ABC):
     """An idempotent request to change the registered data."""
 
     affects_topology: ClassVar[bool] = True
@@ -56,7 +53,7 @@ class Request(ABC, Generic[T_co]):
     """The user who sent the request, as shown in the audit log."""
 
     @abstractmethod
-    async def carry_out(self, context: RequestContext) -> T_co:
+    async def carry_out(self, context: RequestContext) -> R:
         """Execute the request. Raise RefusedError if it is invalid or forbidden, or StoreError on failure."""
 
 

@@ -116,7 +116,7 @@ def _inspect_server(state: Sandbox, name: str, key: InstanceKey) -> ServerView:
         return ServerView(key, None)
     try:
         writable, channel = _query_state(key, state.accounts.orchestray)
-    except (pymysql.MySQLError, OSError):
+    except pymysql.MySQLError, OSError:
         return ServerView(key, process.pid)
     view = ServerView(key, process.pid, answers=True, writable=writable)
     if not channel:

@@ -60,7 +60,7 @@ class Process:
         try:
             pid, start_ticks = file.read_text().split()
             return cls(int(pid), int(start_ticks))
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None
 
     @classmethod
@@ -193,7 +193,7 @@ def _stat(pid: int) -> tuple[str, int, int]:
     """Return a process's state letter, thread count and start time. Raises ProcessLookupError."""
     try:
         text = Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         raise ProcessLookupError(f"no process {pid}") from None
     fields = text.rpartition(")")[2].split()  # the preceding process name may itself contain ")"
     return fields[0], int(fields[17]), int(fields[19])

@@ -264,7 +264,7 @@ class MySQLServer:
     def _is_reachable(self) -> bool:
         try:
             self.query("SELECT 1", timeout_seconds=_CONNECT_SECONDS)
-        except (pymysql.MySQLError, OSError):
+        except pymysql.MySQLError, OSError:
             return False
         return True
 

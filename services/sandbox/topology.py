@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal, TypeVar
+from typing import Literal
 
 from services.model.keys import InstanceKey
 from services.sandbox.accounts import SCHEMA, Accounts, account_statements
@@ -24,10 +24,6 @@ from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ReplicationFailedError, SandboxError
 from services.sandbox.flavours import MARIADB
 from services.sandbox.server import MySQLServer, Options
-
-T = TypeVar("T")
-R = TypeVar("R")
-
 
 LONGEST_TOPOLOGY_FOLDER = 84
 """The maximum length in bytes of a topology's directory path, leaving room for each server's socket."""
@@ -215,6 +211,6 @@ def new_folder(prefix: str) -> Path:
     return Path(tempfile.mkdtemp(prefix=prefix, dir=wanted if short_enough else "/tmp"))  # noqa: S108
 
 
-def _map_in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
+def _map_in_parallel[T, R](work: Callable[[T], R], items: Iterable[T]) -> list[R]:
     with ThreadPoolExecutor(max_workers=_MAX_SERVERS, thread_name_prefix="sandbox") as pool:
         return list(pool.map(work, items))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -16,11 +15,9 @@ from services.model.records.replication_logins import LoginHistory, LoginTest
 from services.model.tags import EXPOSED_READERS
 from services.store.store import Store
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class AttributeRecords(Generic[T]):
+class AttributeRecords[T]:
     """One record for each subject, such as a cluster id. The methods raise StoreError."""
 
     name: str

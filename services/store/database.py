@@ -16,15 +16,13 @@ import asyncio
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from sqlalchemy import Connection, Select
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.store.errors import StorePathError, StoreUnavailableError
-
-T = TypeVar("T")
 
 CALL_LIMIT_SECONDS = 5.0
 
@@ -45,20 +43,24 @@ class Database(ABC):
         """Return the error of the last write, or else of the last read. Empty if both succeeded."""
 
     @abstractmethod
-    async def read(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def read[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         """Run ``work`` on a consistent snapshot. Raises StoreError."""
 
     @abstractmethod
-    async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def write[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         """Run ``work`` in one atomic transaction. Raises StoreError, or any exception from ``work``."""
 
-    async def write_own(
+    async def write_own[T](
         self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
     ) -> T:
         """Write rows that no other process writes. Unlike ``write``, this need not wait for other writes."""
         return await self.write(work, limit_seconds=limit_seconds)
 
-    async def apart(self, work: Callable[[Connection], T], *, limit_seconds: float, writes: bool) -> T:
+    async def apart[T](self, work: Callable[[Connection], T], *, limit_seconds: float, writes: bool) -> T:
         """Run a transaction that reads or renews the lease, and so must not queue behind other work."""
         return await (self.write if writes else self.read)(work, limit_seconds=limit_seconds)
 
@@ -88,7 +90,7 @@ class StorePart:
     def __init__(self, database: Database) -> None:
         self._database = database
 
-    async def _read_rows(
+    async def _read_rows[T](
         self, statement: Select[Any], convert: Callable[[Any], T], values: Mapping[str, Any] | None = None
     ) -> tuple[T, ...]:
         return await self._database.read(
@@ -100,10 +102,7 @@ class _Pool(Protocol):
     last_error: str
 
 
-L = TypeVar("L", bound=_Pool)
-
-
-class PooledDatabase(Database, Generic[L]):
+class PooledDatabase[L: _Pool](Database):
     """A database with separate connection pools for reads and writes, so that neither blocks the other."""
 
     def __init__(self, path: str, *, read_only: bool, reader: L, writer: L) -> None:
@@ -116,10 +115,14 @@ class PooledDatabase(Database, Generic[L]):
     def last_error(self) -> str:
         return self._writer.last_error or self._reader.last_error
 
-    async def read(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def read[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         return await self._run_with_metrics(self._reader, work, limit_seconds)
 
-    async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def write[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         self._refuse_if_read_only()
         return await self._run_with_metrics(self._writer, work, limit_seconds)
 
@@ -127,7 +130,7 @@ class PooledDatabase(Database, Generic[L]):
         if self.read_only:
             raise StorePathError(f"the store {self.path} was opened in read-only mode")
 
-    async def _run_with_metrics(self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T:
+    async def _run_with_metrics[T](self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T:
         on_transaction = self.on_transaction
         if on_transaction is None:
             return await self._run_bounded(pool, work, limit_seconds)
@@ -148,9 +151,9 @@ class PooledDatabase(Database, Generic[L]):
             on_transaction(begun - called, time.monotonic() - begun, error)
 
     @abstractmethod
-    async def _run_bounded(self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T: ...
+    async def _run_bounded[T](self, pool: L, work: Callable[[Connection], T], limit_seconds: float) -> T: ...
 
-    def _start_task(self, transaction: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _start_task[T](self, transaction: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a transaction as a task that runs to completion, even if the caller stops waiting."""
         if self.is_closed:  # new connections would never be closed
             transaction.close()

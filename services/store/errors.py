@@ -148,18 +148,6 @@ class UnknownRecoveryError(StoreRefusedError):
 _BUSY, _LOCKED, _READONLY, _INTERRUPT = 5, 6, 8, 9
 _CORRUPT, _FULL, _CANTOPEN, _NOTADB = 11, 13, 14, 26
 
-# Python 3.10 does not expose the result code. SQLite's messages do not depend on the locale.
-_CODE_OF_TEXT = {
-    "database is locked": _BUSY,
-    "database table is locked": _LOCKED,
-    "attempt to write a readonly database": _READONLY,
-    "interrupted": _INTERRUPT,
-    "database disk image is malformed": _CORRUPT,
-    "database or disk is full": _FULL,
-    "unable to open database file": _CANTOPEN,
-    "file is not a database": _NOTADB,
-}
-
 
 _DAMAGED = (
     StoreCorruptError,
@@ -187,7 +175,6 @@ _DEFAULT_ERROR = (StoreUnavailableError, "the store {path} failed: {error}")
 
 
 def from_sqlite(error: BaseException, path: str) -> StoreError:
-    code = getattr(error, "sqlite_errorcode", None)
-    code = _CODE_OF_TEXT.get(str(error), 0) if code is None else code & 0xFF  # drop the extended code
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF  # drop the extended code
     kind, text = _ERROR_OF_CODE.get(code, _DEFAULT_ERROR)
     return kind(text.format(path=path, error=error))

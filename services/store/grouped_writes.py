@@ -11,14 +11,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from sqlalchemy import Connection
 
 from services.store.database import DeadlineExceededError, Limit
 from services.store.errors import StoreRefusedError
 
-T = TypeVar("T")
 Transact = Callable[[Callable[[Connection], Any], Limit], Awaitable[Any]]
 """A callable that runs a function in one transaction, and checks the time limit before the commit."""
 
@@ -57,7 +56,7 @@ class GroupedWrites:
         self._lock = asyncio.Lock()
         self._waiting: list[_Write] = []
 
-    async def run(self, work: Callable[[Connection], T], limit: Limit) -> T:
+    async def run[T](self, work: Callable[[Connection], T], limit: Limit) -> T:
         """Queue a write and return its result. Raises its errors, or DeadlineExceededError on timeout."""
         write = _Write(work, limit)
         self._waiting.append(write)

@@ -22,7 +22,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-from typing import TypeVar
 
 from sqlalchemy import Connection
 
@@ -41,8 +40,6 @@ from services.store.grouped_writes import GroupedWrites
 from services.store.mysql_pool import Call, Pool, Route, touch
 from services.store.mysql_session import READER_IDLE_SECONDS, WRITER_IDLE_SECONDS
 from services.store.schema import METADATA
-
-T = TypeVar("T")
 
 GUARD_TABLE = "orchestray_writes"
 """The table of the guard row. Like the version table, it is created with the schema but is not part of it."""
@@ -109,14 +106,14 @@ class MySQLDatabase(PooledDatabase[Pool]):
         self._prepare = prepare
         self._preparing: asyncio.Task[None] | None = None
 
-    async def write_own(
+    async def write_own[T](
         self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
     ) -> T:
         """Write without the guard row, so that a process paused in mid-transaction blocks no other."""
         self._refuse_if_read_only()
         return await self._run_bounded(self._own_writer, work, limit_seconds)
 
-    async def apart(self, work: Callable[[Connection], T], *, limit_seconds: float, writes: bool) -> T:
+    async def apart[T](self, work: Callable[[Connection], T], *, limit_seconds: float, writes: bool) -> T:
         """Run a lease transaction in a dedicated session, without the guard row."""
         return await self._run_bounded(self._lease_pool, work, limit_seconds)
 
@@ -139,7 +136,7 @@ class MySQLDatabase(PooledDatabase[Pool]):
         for pool in (self._reader, self._writer, self._own_writer, self._lease_pool):
             pool.close()
 
-    async def _run_bounded(self, pool: Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
+    async def _run_bounded[T](self, pool: Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
         await self._ensure_schema(pool, limit_seconds)
         limit_seconds += self._route.allowance(_ROUND_TRIPS_PER_CALL)
         if pool is not self._writer or not self._route.allowance(1):
@@ -174,7 +171,7 @@ class MySQLDatabase(PooledDatabase[Pool]):
         await prepare()
         self._prepare = None
 
-    async def _transact(self, pool: Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
+    async def _transact[T](self, pool: Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
         call = Call(limit_seconds)
         task = self._start_task(pool.run(work, call))
         try:

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import pymysql
 from sqlalchemy import Connection, create_engine, event
@@ -34,8 +34,6 @@ from services.store.mysql_errors import (
 )
 from services.store.mysql_session import LOCK_WAIT_SECONDS, Session
 from services.store.rows import IS_COUNTED
-
-T = TypeVar("T")
 
 _DISTANT_SECONDS = 0.01
 _ROUND_TRIP_SECONDS_MAX = 0.5
@@ -163,7 +161,7 @@ class Pool:
         is_unread = is_change and not context.execution_options.get(IS_COUNTED)
         cursor.connection.may_defer = is_unread and bool(self._route.allowance(1))
 
-    async def run(self, work: Callable[[Connection], T], call: Call) -> T:
+    async def run[T](self, work: Callable[[Connection], T], call: Call) -> T:
         async with self._semaphore:
             call.limit.check()
             loop, self.used_at = asyncio.get_running_loop(), time.monotonic()
@@ -175,7 +173,7 @@ class Pool:
             pooled.session.abort() if pooled.busy else pooled.close()
         self._threads.shutdown(wait=False)
 
-    def _transact(self, work: Callable[[Connection], T], call: Call) -> T:
+    def _transact[T](self, work: Callable[[Connection], T], call: Call) -> T:
         for attempt in itertools.count(1):
             pooled, is_new = self._thread_session(call)
             began = time.monotonic()
@@ -247,7 +245,7 @@ class _PooledSession:
     def usable(self) -> bool:
         return bool(self.session.driver.open) and not self._connection.invalidated
 
-    def transact(self, begin: str, work: Callable[[Connection], T], limit: Limit) -> T:
+    def transact[T](self, begin: str, work: Callable[[Connection], T], limit: Limit) -> T:
         self.busy, self.committing = True, False
         try:
             with self._connection.begin():

@@ -174,7 +174,7 @@ def server_of(backend: MySQLBackend) -> BackendServer | None:
     try:
         session = Session(backend, idle_seconds=READER_IDLE_SECONDS, database=None)
         session.connect()
-    except (pymysql.err.MySQLError, OSError, StoreError):
+    except pymysql.err.MySQLError, OSError, StoreError:
         return None
     session.driver.close()
     return session.server

@@ -7,7 +7,7 @@ import secrets
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from sqlalchemy import Table
@@ -55,7 +55,7 @@ def convert_tables(
         for row in tables.get(name, ()):
             try:
                 store_row = kind.convert(row, settings, now)
-            except (KeyError, ValueError, OverflowError):
+            except KeyError, ValueError, OverflowError:
                 unreadable[name] += 1
             else:
                 if store_row is not None:
@@ -182,7 +182,7 @@ def _valid_key(key: InstanceKey) -> InstanceKey:
 def _utc_time(text: str) -> str:
     """Convert a timestamp to the store's format. orchestrator's timestamps are in UTC."""
     at = datetime.fromisoformat(text.replace("Z", "+00:00"))
-    in_utc = at.replace(tzinfo=timezone.utc) if at.tzinfo is None else at.astimezone(timezone.utc)
+    in_utc = at.replace(tzinfo=UTC) if at.tzinfo is None else at.astimezone(UTC)
     if in_utc.year < 1970:
         raise ValueError(text)
     return in_utc.strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -22,7 +22,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from sqlalchemy import URL, Connection, create_engine, event
@@ -39,8 +39,6 @@ from services.store.errors import (
     from_sqlite,
 )
 from services.store.grouped_writes import GroupedWrites
-
-T = TypeVar("T")
 
 BUSY_LIMIT_SECONDS = 2.0
 _GRACE_SECONDS = 0.25
@@ -69,7 +67,7 @@ class SQLiteDatabase(PooledDatabase["_Pool"]):
         closing = [asyncio.create_task(pool.close()) for pool in (self._reader, self._writer)]
         await asyncio.wait(closing, timeout=CALL_LIMIT_SECONDS)
 
-    async def _run_bounded(self, pool: _Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
+    async def _run_bounded[T](self, pool: _Pool, work: Callable[[Connection], T], limit_seconds: float) -> T:
         limit = Limit(time.monotonic() + limit_seconds)
         task = self._start_task(pool.run(work, limit))
         # Never cancel the task: that would lose its connection without shortening the wait.
@@ -98,7 +96,7 @@ class SQLiteDatabase(PooledDatabase["_Pool"]):
 
 
 @dataclass(slots=True)
-class _Job(Generic[T]):
+class _Job[T]:
     run: Callable[[sqlite3.Connection], T]
     result: T = field(init=False)
 
@@ -137,12 +135,12 @@ class _Pool:
         self.last_error = ""
         self._runner = _TransactionRunner(begin)
 
-    async def run(self, work: Callable[[Connection], T], limit: Limit) -> T:
+    async def run[T](self, work: Callable[[Connection], T], limit: Limit) -> T:
         async with self._semaphore:
             limit.check()
             return await self.transact(work, limit)
 
-    async def transact(self, work: Callable[[Connection], T], limit: Limit) -> T:
+    async def transact[T](self, work: Callable[[Connection], T], limit: Limit) -> T:
         pooled = self._idle.pop() if self._idle else await self._connect()
         try:
             job = _Job(lambda raw: self._runner.transact(pooled.info, raw, work, limit))
@@ -171,7 +169,7 @@ class _Writer(_Pool):
         super().__init__(engine, begin, width)
         self._writes = GroupedWrites(self.transact)
 
-    async def run(self, work: Callable[[Connection], T], limit: Limit) -> T:
+    async def run[T](self, work: Callable[[Connection], T], limit: Limit) -> T:
         return await self._writes.run(work, limit)
 
 
@@ -205,7 +203,7 @@ class _TransactionRunner:
         def _begin(connection: Connection) -> None:
             connection.exec_driver_sql(begin)
 
-    def transact(
+    def transact[T](
         self, info: dict[str, Any], raw: sqlite3.Connection, work: Callable[[Connection], T], limit: Limit
     ) -> T:
         """Run ``work`` in one transaction on ``raw``. ``info`` holds the state kept for that connection."""

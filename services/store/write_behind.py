@@ -115,7 +115,7 @@ class WriteBehind:
                 return
 
     async def _sleep(self, seconds: float) -> None:
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await wait_for(self._closing.wait(), seconds)
 
     async def _flush(self) -> bool:

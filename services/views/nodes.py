@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 from services.model.records.audit_messages import TermStartedMessage
 from services.model.records.recoveries import AuditEntry
@@ -172,7 +172,7 @@ def _fault_tolerance(status: NodeStatus, nodes: Sequence[NodeState]) -> tuple[st
 def _poll_statistics(ended: Sequence[PollMinute]) -> tuple[Minute, ...]:
     return tuple(
         Minute(
-            datetime.fromtimestamp(stats.minute * _MINUTE, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ"),
+            datetime.fromtimestamp(stats.minute * _MINUTE, UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
             stats.polls,
             stats.failed,
             round(stats.median_seconds * 1000, 2),

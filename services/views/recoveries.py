@@ -48,7 +48,7 @@ async def load_timeline(store: Store, recovery: Recovery, name: ShortNames) -> T
     journal = await store.journal.entries(recovery.uid)
     try:
         explained = read_explanation(journal)
-    except (ValueError, KeyError, TypeError):  # the record was written by another version
+    except ValueError, KeyError, TypeError:  # the record was written by another version
         explained = StoredExplanation()
     return build_timeline(recovery, explained, journal, await store.journal.steps(recovery.uid), name)
 

@@ -10,7 +10,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from services.host.ports import free_port
@@ -196,7 +196,7 @@ class ChaosEnvironment:
         return list(found.values())
 
     def _timestamp_of(self, hours: int, minutes: int, seconds: int) -> float:
-        began = datetime.fromtimestamp(self.began, timezone.utc)
+        began = datetime.fromtimestamp(self.began, UTC)
         at = began.replace(hour=hours, minute=minutes, second=seconds, microsecond=0)
         return (at + timedelta(days=1 if at < began - timedelta(minutes=5) else 0)).timestamp()
 

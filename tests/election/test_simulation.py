@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from sqlalchemy import Connection, Engine, StaticPool, create_engine
@@ -19,15 +19,13 @@ from services.leadership.election.lease_election import LeaseElection
 from services.store.errors import StoreTimeoutError, StoreUnavailableError
 from services.store.schema import METADATA
 
-T = TypeVar("T")
-
 LENGTH, RENEW = 3.0, 1.0
 EVENTS = 6000
 SPEEDS = (0.97, 1.0, 1.03)  # the takeover factor of 1.1 covers clock rates that differ by under 10%
 
 
 class Pause:
-    def __await__(self) -> Generator[None, None, None]:
+    def __await__(self) -> Generator[None]:
         yield
 
 
@@ -42,7 +40,7 @@ class Simulation:
         self.leader_of: dict[int, SimulatedNode] = {}
         self.changes = 0
 
-    def apply(self, work: Callable[[Connection], T]) -> T:
+    def apply[T](self, work: Callable[[Connection], T]) -> T:
         with self.engine.begin() as connection:
             return work(connection)
 
@@ -103,13 +101,13 @@ class SimulatedNode:
     async def apart(self, work, *, limit_seconds, writes):
         return await (self.write if writes else self.read)(work, limit_seconds=limit_seconds)
 
-    async def read(self, work: Callable[[Connection], T], *, limit_seconds: float) -> T:
+    async def read[T](self, work: Callable[[Connection], T], *, limit_seconds: float) -> T:
         await Pause()
         found = self.simulation.apply(work)
         await Pause()
         return found
 
-    async def write(self, work: Callable[[Connection], T], *, limit_seconds: float) -> T:
+    async def write[T](self, work: Callable[[Connection], T], *, limit_seconds: float) -> T:
         await Pause()
         fate = self.simulation.random.random()
         if fate < 0.04:

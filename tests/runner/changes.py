@@ -13,7 +13,7 @@ MODIFIED = "+modified"
 CONTINUED = "+continued"
 _SOURCE = (
     "actors", "api", "services", "orchestray", "deploy", "scripts", "pyproject.toml", "constraints.txt",
-    "cluster.yaml", "compose.yaml", "Dockerfile", ".dockerignore",
+    "cluster.yaml", "compose.yaml", "Dockerfile", ".dockerignore", ".python-version",
 )  # fmt: skip
 _GIT_SECONDS = 60
 
@@ -94,6 +94,6 @@ class Checkout:
         command = ["git", "-C", str(self._root), *arguments]
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=_GIT_SECONDS, check=True)
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             return None
         return done.stdout.strip()

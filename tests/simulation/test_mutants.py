@@ -60,7 +60,7 @@ def test_a_mutant_is_caught_by_random_faults_within_400_seeds(mutant: type[Raft]
     for seed in range(400):
         try:
             simulate_faults(seed, mutant)
-        except (AssertionError, ConsensusError):
+        except AssertionError, ConsensusError:
             return
     pytest.fail(f"no seed catches {mutant.__name__}")
 

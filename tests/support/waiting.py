@@ -7,9 +7,6 @@ import inspect
 import os
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 IS_TIMED = bool(os.environ.get("ORCHESTRAY_TEST_TIMED"))
 """Whether ``scripts/bench promises`` runs the tests, on an idle machine and without margins."""
@@ -23,7 +20,7 @@ def _pause(began: float) -> float:
     return min(max(_PAUSE_SECONDS, (time.monotonic() - began) / 10), 5 * _PAUSE_SECONDS)
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T | None],
     timeout_seconds: float = 10,
     describe: str | Callable[[], object] = "",
@@ -46,7 +43,7 @@ def wait_until(
         time.sleep(_pause(deadline - timeout_seconds))
 
 
-async def wait_until_async(
+async def wait_until_async[T](
     condition: Callable[[], T | Awaitable[T | None] | None],
     timeout_seconds: float = 10,
     describe: str | Callable[[], object] = "",

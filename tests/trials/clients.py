@@ -126,7 +126,7 @@ class Clients:
             try:
                 if not self.paused and (not privileged or self._is_admitted(name, connection)):
                     self._write_as(name, connection, privileged)
-            except (pymysql.Error, OSError):
+            except pymysql.Error, OSError:
                 self.disconnects.append((name, time.monotonic()))
                 return
             finally:

@@ -74,7 +74,7 @@ class ManagedTrial(Trial):
                 evidence.master = ""
             states, evidence.recoveries = self._cluster.states(), self._console.recoveries()
             evidence.unaided = evidence.unaided if evidence.commands else states
-        except (pymysql.Error, OSError):  # a rebuild is restarting a server
+        except pymysql.Error, OSError:  # a rebuild is restarting a server
             evidence.master = ""
             return False
         is_excused = self._now() > _WATCH_SECONDS and not must_commit(evidence)

@@ -10,10 +10,8 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from enum import Enum
-from typing import Literal, TypeVar
-
-T = TypeVar("T")
+from enum import StrEnum
+from typing import Literal
 
 MASTER = "m"
 NODE = "node"
@@ -23,7 +21,7 @@ Durability = Literal["async", "timeout", "lossless"]
 """``timeout``: semi-sync with the default timeout of 10 s."""
 
 
-class Condition(str, Enum):
+class Condition(StrEnum):
     HEALTHY = "healthy"
     DOWN = "down"  # shut down long enough before the fault to count as absent
     MAINTENANCE = "maintenance"  # downtimed, then shut down like DOWN
@@ -49,7 +47,7 @@ NOT_SIMULATED = frozenset({Condition.RELAY_LOG_TORN, Condition.WRITABLE})
 """Only real servers have these; ``with_ailments`` draws them."""
 
 
-class Change(str, Enum):
+class Change(StrEnum):
     RELOCATE = "relocate"  # ``server`` replicated from ``before``
     TAKEOVER = "takeover"  # ``server`` was the master
     FAILOVER = "failover"  # ``server`` was the master, was killed, and rejoined
@@ -58,7 +56,7 @@ class Change(str, Enum):
     ACKNOWLEDGING = "acknowledging"  # replica-side semi-sync of ``server`` was switched at run time
 
 
-class Fault(str, Enum):
+class Fault(StrEnum):
     KILL = "master killed"
     HOST_LOST = "master's host lost"
     HANG = "master hangs"
@@ -106,13 +104,13 @@ class SecondFailure:
     together: bool = False
 
 
-class Effect(str, Enum):
+class Effect(StrEnum):
     CLOSED = "closed"  # an ordinary account cannot connect
     WEAKER = "weaker"  # it protects commits less than the master does
     DIFFERENT = "different"  # applications would behave differently
 
 
-class Reader(str, Enum):
+class Reader(StrEnum):
     UNREGISTERED = "that does not register"
     OWN_ADDRESS = "with its own address"
     PORT_0 = "with port 0"
@@ -348,7 +346,7 @@ def scenario_of(seed: int) -> Scenario:
             return replace(drawn, restart_in_recovery=drawn.fault in RESTARTS and rng.random() < 0.5)
 
 
-def weighted(rng: random.Random, weights: Mapping[T, int]) -> T:
+def weighted[T](rng: random.Random, weights: Mapping[T, int]) -> T:
     return rng.choices(list(weights), list(weights.values()))[0]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from enum import Enum
+from enum import StrEnum
 from itertools import combinations
 
 from tests.chaos.checker import Violation
@@ -18,7 +18,7 @@ _LOCK_REFUSAL = "its SQL thread is blocked by a client"
 _OUTAGE_SLACK = 3.0
 
 
-class Outcome(str, Enum):
+class Outcome(StrEnum):
     FAILED_OVER = "required a failover"
     REFUSED = "rightly refused"
     ASSISTED = "promoted, needed a command to commit"

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import json
 from types import NoneType, UnionType
-from typing import Any, Literal, Union, get_args, get_origin
-
-from typing_extensions import get_type_hints, is_typeddict
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from api.wire.cluster_records import RecordedCluster
 from api.wire.explanations import RecoveryExplanation

@@ -197,9 +197,17 @@ def test_the_release_number_is_the_same_everywhere() -> None:
         assert re.findall(r"image: (\S+)", file.read_text()) == [f"orchestray:{RELEASE}"]
 
 
-@pytest.mark.parametrize("python", ["3.10", "3.11", "3.12", "3.13", "3.14"])
-def test_the_constraints_pin_each_dependency_once_and_a_ray_with_the_fast_start(python: str) -> None:
-    environment = {"python_version": python, "python_full_version": f"{python}.1", "extra": ""}
+def test_the_python_version_is_the_same_everywhere() -> None:
+    series = (ROOT / ".python-version").read_text().strip()
+    assert f'requires-python = ">={series},' in (ROOT / "pyproject.toml").read_text()
+    assert f"ARG BASE_IMAGE=python:{series}-slim" in (ROOT / "Dockerfile").read_text()
+    assert f'PYTHON = "{series}"' in (ROOT / "scripts/package.py").read_text()
+    for name in ("README.md", "cluster.yaml", "docs/deploy/install.md", "docs/start/tutorial.md"):
+        assert set(re.findall(r"(?i)python ?(3\.\d+)", (ROOT / name).read_text())) == {series}, name
+
+
+def test_the_constraints_pin_each_dependency_once_and_a_ray_with_the_fast_start() -> None:
+    environment = {"extra": ""}
 
     def applying(lines: list[str]) -> list[Requirement]:
         parsed = (Requirement(line) for line in lines if not line.startswith("#"))

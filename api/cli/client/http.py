@@ -23,6 +23,7 @@ from urllib.parse import SplitResult, quote, unquote, urlsplit, urlunsplit
 
 from api.cli.client.options import ClientError
 from api.cli.client.unix_socket import SCHEME, UnixConnection
+from services.host.tls_files import client_context
 
 RETRY_PAUSES_SECONDS = (0.1, 0.2, 0.5, 1.0, 2.0, 2.5, 5.0, 0.0)
 """The pause after each of the eight attempts, about 11.3 s in total. They match orchestrator-client's."""
@@ -229,13 +230,16 @@ def _fetch(
     """Send one GET or POST request, and return the status and body. Raises _NoReplyError."""
     parts = _parse_url(url)
     assert parts.hostname
-    kind = http.client.HTTPSConnection if parts.scheme == "https" else http.client.HTTPConnection
     timeout = min(CONNECT_SECONDS, limit_seconds)
-    connection = (
-        UnixConnection(parts.netloc, timeout=timeout)
-        if parts.scheme == SCHEME
-        else kind(parts.hostname, parts.port, timeout=timeout)
-    )
+    connection: http.client.HTTPConnection
+    if parts.scheme == SCHEME:
+        connection = UnixConnection(parts.netloc, timeout=timeout)
+    elif parts.scheme == "https":
+        connection = http.client.HTTPSConnection(
+            parts.hostname, parts.port, timeout=timeout, context=client_context()
+        )
+    else:
+        connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=timeout)
     sent, target = False, urlunsplit(("", "", parts.path, parts.query, ""))
     try:
         connection.connect()

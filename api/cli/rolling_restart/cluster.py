@@ -121,7 +121,7 @@ class ClusterApi:
             path += "&start=true"
         try:
             state = State(_accepted(self._api(changes=False).get(path, may_be_missing=True)))
-        except (NoSuchRouteError, KeyError, TypeError):
+        except NoSuchRouteError, KeyError, TypeError:
             raise ClientError("the node does not plan rolling restarts: check -U, or upgrade it") from None
         self._hint = state.master.name  # a cluster's name, and its default alias, change with its master
         return state

@@ -89,7 +89,7 @@ def addresses_of(key: InstanceKey) -> list[str]:
     """Return no addresses if the name does not resolve."""
     try:
         found = socket.getaddrinfo(key.hostname, key.port, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return list(dict.fromkeys(str(address[4][0]) for address in found))
 

@@ -43,7 +43,7 @@ def run(words: Sequence[str]) -> int:
             return (setup := _Setup(options)).run()
     except (SetupError, ConfigurationError, MySQLError, InvalidInstanceKeyError, OSError) as error:
         causes = str(error).splitlines()
-    except (KeyboardInterrupt, EOFError):
+    except KeyboardInterrupt, EOFError:
         causes = ["interrupted"]
     ending = "Run it again to continue." if setup and setup.has_begun else "Nothing was changed."
     print(*(f"orchestray setup: {one_line(cause)}" for cause in causes), ending, sep="\n", file=sys.stderr)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pkgutil
 from collections.abc import Awaitable, Callable
 from importlib import import_module
-from typing import TypeVar
 
 from services.changes import steps
 from services.changes.environment import Environment
@@ -13,14 +12,13 @@ from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
 Action = Callable[[Step, Environment], Awaitable[None]]
-_Action = TypeVar("_Action", bound=Action)
 _ACTIONS: dict[StepKind, Action] = {}
 
 
-def implements(kind: StepKind) -> Callable[[_Action], _Action]:
+def implements[A: Action](kind: StepKind) -> Callable[[A], A]:
     """Register the decorated function as the action for a step kind. The action must be idempotent."""
 
-    def register(action: _Action) -> _Action:
+    def register(action: A) -> A:
         if _ACTIONS.setdefault(kind, action) is not action:
             raise ImportError(f"the step kind {kind.value} has two actions")
         return action

@@ -122,7 +122,7 @@ async def _paused(step: Step, env: Environment, session: FencedSession, stops: s
                 await apply_relay_log(step, env)
             await session.act(dialect.stop_replica, step=number, timeout=env.timing.stop)
         yield await channel_of(session) or channel
-    except (StepFailedError, MySQLError):
+    except StepFailedError, MySQLError:
         with contextlib.suppress(MySQLError):
             await _restart(step, env, session)
         raise

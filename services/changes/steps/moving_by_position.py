@@ -151,7 +151,7 @@ async def _repoint(
         if step.starts_receiver:
             await wait_receiving(step, env, replica)
         await check_settings(step, replica, known)
-    except (StepFailedError, MySQLError):
+    except StepFailedError, MySQLError:
         await _execute(step, env, replica, replica.dialect.stop_replica)
         if _exec_pos(await _status(step, replica)) == place:
             await change_source(

@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from services.config import Settings, settings_for
 from services.host.tasks import TaskSet
@@ -28,8 +28,6 @@ from services.integrations.proxies.proxysql_settings import (
 from services.integrations.publish.current_masters import CurrentMasters
 from services.integrations.publish.host_addresses import HostAddresses
 from services.model.keys import InstanceKey
-
-T = TypeVar("T")
 
 _TRANSITION_SECONDS = 2.0
 _PROBE_SECONDS = 1.0
@@ -157,7 +155,7 @@ class ProxySQL:
                 await note(f"clients are not held: {'; '.join(keeper.problems)}")
         return [keeper for keeper in answered if keeper.manages_cluster(cluster_id)]
 
-    async def _gather(
+    async def _gather[T](
         self, seconds: float, work: dict[ProxySQLKeeper, Coroutine[Any, Any, T]]
     ) -> dict[ProxySQLKeeper, T]:
         """Return the results that are ready in time. Late tasks keep running, to avoid partial changes."""

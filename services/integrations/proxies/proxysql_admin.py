@@ -55,7 +55,7 @@ class ProxySQLAdmin:
         rows = await self._run(f"SELECT * FROM {table}")
         try:
             return [_parse_server_row(row) for row in rows]
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             raise ProxySQLError(f"has unknown columns in {table}: is this ProxySQL?") from None
 
     async def configured(self, monitored: MonitoredHostgroups) -> list[ServerRow]:

@@ -20,7 +20,7 @@ _OUTDATED_SECONDS = 10.0
 
 
 async def wait_for_change(changed: asyncio.Event, seconds: float) -> None:
-    """Wait up to ``seconds`` for the event. Before Python 3.12, ``wait_for`` could swallow a cancellation."""
+    """Wait up to ``seconds`` for the event."""
     timer = asyncio.get_running_loop().call_later(seconds, changed.set)
     try:
         await changed.wait()

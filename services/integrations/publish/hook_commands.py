@@ -13,7 +13,7 @@ import os
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import StrEnum
 
 import structlog
 
@@ -44,7 +44,7 @@ _TIMEOUT_COMMAND = re.compile(rf"(?:^|[\s;&|('\"])timeout{_OPTIONS}\s+(\d+(?:\.\
 """Matches the ``timeout`` command of coreutils, for which a bare number means seconds."""
 
 
-class HookKind(str, Enum):
+class HookKind(StrEnum):
     """An event that triggers hooks. Each value is the configuration key that lists the commands."""
 
     PRE_GRACEFUL_TAKEOVER = "PreGracefulTakeoverProcesses"

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
-from services.host.tls_files import current_context
+from services.host.tls_files import client_context, current_context
 
 if TYPE_CHECKING:
     import aiohttp
@@ -45,7 +44,7 @@ class StoreTls:
             ) from None
 
     def _new_context(self) -> ssl.SSLContext:
-        context = ssl.create_default_context(cafile=self.ca or None)
+        context = client_context(self.ca)
         if self.certificate:
             context.load_cert_chain(self.certificate, self.private_key or None, password="")
         return context
@@ -102,7 +101,7 @@ class JsonClient:
                     excerpt = " ".join(body[:200].decode(errors="replace").split())
                     raise KeyValueError(f"returned HTTP {response.status}: {excerpt}")
                 return json.loads(body)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise KeyValueError(f"did not respond within {seconds:g} s") from None
         except aiohttp.ClientConnectorCertificateError as error:
             text = (

@@ -132,7 +132,7 @@ async def run_shell_script(
             failure, code = await _run(command, environment, limits, output)
         finally:
             output.close()
-    except asyncio.TimeoutError:
+    except TimeoutError:
         failure = f"could not be started: writing its temporary file took more than {_WRITE_SECONDS:g} s"
         code = None
     except OSError as error:
@@ -216,7 +216,7 @@ async def _terminate_group(process: asyncio.subprocess.Process) -> None:
 async def _kill_group(process: asyncio.subprocess.Process) -> None:
     """Kill the group and reap the shell, so that asyncio is not watching a child when its loop closes."""
     _signal_group(process.pid, signal.SIGKILL)
-    with contextlib.suppress(asyncio.TimeoutError):
+    with contextlib.suppress(TimeoutError):
         await wait_for(process.wait(), _KILLED_SECONDS)
 
 
@@ -224,6 +224,6 @@ def _signal_group(group: int, number: signal.Signals | None) -> bool:
     """Signal the process group, and return False if it is empty. With None, only check that it exists."""
     try:
         os.killpg(group, number or 0)
-    except (ProcessLookupError, PermissionError):  # with sudo, the process may belong to another user
+    except ProcessLookupError, PermissionError:  # with sudo, the process may belong to another user
         return False
     return True

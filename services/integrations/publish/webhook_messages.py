@@ -13,13 +13,13 @@ import hmac
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 from typing import Any
 
 _PREFIX = "whsec_"
 
 
-class Stage(str, Enum):
+class Stage(StrEnum):
     """A stage in the life cycle of a failure."""
 
     DETECTED = "detected"

@@ -144,7 +144,7 @@ async def _post(address: str, message_id: str, body: bytes, policy: WebhookPolic
             may_succeed = response.status >= 500 or response.status in _RETRYABLE_STATUSES
             pause = _retry_after(response.headers.get("Retry-After", "")) if may_succeed else math.inf
             return f"{host} returned HTTP {response.status}{f' ({excerpt})' if excerpt else ''}", pause
-    except asyncio.TimeoutError:
+    except TimeoutError:
         return f"{host} did not respond within {_TRY_SECONDS:g} s", 0.0
     except aiohttp.ClientConnectorError as error:
         return f"{host} is unreachable: {error.os_error.strerror or type(error).__name__}", 0.0

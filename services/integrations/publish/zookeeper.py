@@ -9,12 +9,11 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from services.host.timeouts import wait_for
 from services.integrations.publish.key_values import CALL_SECONDS, KeyValueError
 
-T = TypeVar("T")
 Wait = Callable[[Any], Any]
 """Waits for the result of an asynchronous kazoo call, and raises an exception on timeout."""
 
@@ -43,16 +42,16 @@ class ZooKeeper:
         self._running: Future[Any] | None = None
         self._lock = threading.Lock()
 
-    async def _call(self, work: Callable[[Any, Wait], T]) -> T:
+    async def _call[T](self, work: Callable[[Any, Wait], T]) -> T:
         if self._running is None or self._running.done():
             seconds = 3 * CALL_SECONDS
             running = _THREADS.submit(self._with_client, work, time.monotonic() + seconds)
             self._running = running
-            with contextlib.suppress(asyncio.TimeoutError):
+            with contextlib.suppress(TimeoutError):
                 return await wait_for(asyncio.wrap_future(running), seconds)
         raise KeyValueError("did not respond in time")
 
-    def _with_client(self, work: Callable[[Any, Wait], T], deadline: float) -> T:
+    def _with_client[T](self, work: Callable[[Any, Wait], T], deadline: float) -> T:
         try:
             from kazoo.client import KazooClient
             from kazoo.exceptions import KazooException, NoAuthError

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +119,7 @@ class InquiryReply:
     last_index: int
 
 
-Message: TypeAlias = (
+type Message = (
     RequestVote
     | RequestVoteReply
     | AppendEntries

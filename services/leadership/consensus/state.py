@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 
 from services.leadership.consensus.messages import EMPTY_SNAPSHOT, Entry, Envelope, Snapshot
 
@@ -18,7 +18,7 @@ class NotLeadingError(Exception):
     """The request was rejected because this member is not the leader or is transferring leadership."""
 
 
-class Role(str, Enum):
+class Role(StrEnum):
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
     CANDIDATE = "candidate"

@@ -105,7 +105,7 @@ class LeaseElection:
         Followers read the lease more often, because its expiry is counted from the first read that shows a
         renewal, not from the renewal itself.
         """
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await wait_for(self._wakeup.wait(), self._wait)
         self._wakeup.clear()
 

@@ -92,7 +92,7 @@ class RaftElection:
         if held is not None and held.term != self._announced_term:
             await self._begin_term(held.term)
         elif held is None and self._is_leader_in(self._announced_term):
-            with contextlib.suppress(asyncio.TimeoutError):
+            with contextlib.suppress(TimeoutError):
                 await wait_for(self._wait_for_renewal(), _LAPSE_SECONDS)
 
     def _is_leader_in(self, term: int) -> bool:
@@ -115,7 +115,7 @@ class RaftElection:
             _log.warning("elected, but the term could not be announced", term=term, reason=str(error))
             return
         self._error = ""
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await wait_for(self._prepare(), _PREPARE_SECONDS)
         self._announced_term = term
         _log.info("elected", member=self.node.config.node_id, term=term)
@@ -129,7 +129,7 @@ class RaftElection:
 
     async def wait(self) -> None:
         seconds = _FOLLOW_SECONDS if self.node.leadership() is None else _RENEW_SECONDS
-        with contextlib.suppress(asyncio.TimeoutError):
+        with contextlib.suppress(TimeoutError):
             await wait_for(self._changed.wait(), seconds)
         self._changed.clear()
 

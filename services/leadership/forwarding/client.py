@@ -162,7 +162,7 @@ async def _send(
             return Reply(response.status, content_type, body, REFUSED_SECRET_HEADER in response.headers)
     except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
         raise _unreachable_error(target, error) from None
-    except (aiohttp.ClientError, asyncio.TimeoutError, OSError) as error:
+    except (TimeoutError, aiohttp.ClientError, OSError) as error:
         raise _unconfirmed_error(target, str(error) or f"timed out after {REPLY_SECONDS:g} s") from None
 
 
@@ -175,12 +175,12 @@ async def _request_challenge(session: aiohttp.ClientSession, target: Target, tim
         async with session.get(_url(url), allow_redirects=False, timeout=limit) as response:
             body = await _read_body(response, _CHALLENGE_BYTES_MAX)
             status = response.status
-    except (aiohttp.ClientError, asyncio.TimeoutError, OSError) as error:
+    except (TimeoutError, aiohttp.ClientError, OSError) as error:
         raise _unreachable_error(target, error) from None
     try:
         reply: Any = json.loads(body) if status == 200 else None
         node, challenge = reply["Node"], Challenge(bool(reply["Acts"]), reply["Challenge"])
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise UnavailableError(
             f"nothing was done: {url} is not an orchestray node (HTTP status {status}); check "
             f"HTTPAdvertise and URLPrefix of {target.node}"
@@ -217,7 +217,7 @@ async def _session(target: Target) -> AsyncIterator[aiohttp.ClientSession]:
     from services.host.http_connector import http_connector
 
     async with aiohttp.ClientSession(
-        connector=http_connector("forwarding", force_close=True, ssl=target.tls or True),
+        connector=http_connector("forwarding", target.tls, force_close=True),
         headers={"User-Agent": "orchestray", "Accept-Encoding": "identity"},
         cookie_jar=aiohttp.DummyCookieJar(),
     ) as session:

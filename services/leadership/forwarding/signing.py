@@ -69,13 +69,13 @@ def verify(secrets: Sequence[Secret], header: str) -> Claims:
     encoded, _, encoded_mac = header.partition(".")
     try:
         payload, mac = _b64decode(encoded), _b64decode(encoded_mac)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise InvalidSignatureError("it is not signed") from None
     if not any(hmac.compare_digest(_mac(secret, payload), mac) for secret in secrets):
         raise UnknownSecretError("its signature does not match this setup's secret")
     try:
         claims = Claims(**json.loads(payload))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise InvalidSignatureError("it was signed by another version of orchestray") from None
     for field in fields(Claims):
         if type(getattr(claims, field.name)) is not (int if field.name == "term" else str):

@@ -6,7 +6,7 @@ import ssl
 from functools import partial
 
 from services.config import Settings
-from services.host.tls_files import current_context, local_path
+from services.host.tls_files import client_context, current_context
 
 
 def peer_tls_context(settings: Settings) -> ssl.SSLContext | None:
@@ -21,7 +21,7 @@ def peer_tls_context(settings: Settings) -> ssl.SSLContext | None:
 
 
 def _context(ca_file: str, skip_verify: bool) -> ssl.SSLContext:
-    context = ssl.create_default_context(cafile=local_path(ca_file) or None)
+    context = client_context(ca_file)
     if skip_verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context

@@ -11,7 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import structlog
 
@@ -26,8 +26,6 @@ from services.leadership.raft.errors import (
     StateMachineUnavailableError,
 )
 from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX
-
-T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
 _ERRORS_KEPT = 10
@@ -154,7 +152,7 @@ class Applier:
         while True:
             try:
                 await wait_for(self._arrived.wait(), _CHECK_SECONDS)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 await self._retry_until_success(self._machine.check, "check")
                 continue
             self._arrived.clear()  # clear first, so that new arrivals trigger another round
@@ -187,7 +185,7 @@ class Applier:
             self.is_ahead = is_ahead
         self.has_begun = core is self._core
 
-    async def _retry_until_success(self, work: Callable[[], Awaitable[T]], what: str) -> T:
+    async def _retry_until_success[T](self, work: Callable[[], Awaitable[T]], what: str) -> T:
         """Retry ``work`` until it succeeds. The member is blocked and applies no entries in the meantime."""
         while True:
             try:
@@ -202,7 +200,7 @@ class Applier:
                 return result
             await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _run_timed(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _run_timed[T](self, work: Callable[[], Awaitable[T]]) -> T:
         self._working_since = asyncio.get_running_loop().time()
         try:
             return await work()

@@ -251,7 +251,7 @@ class Driver:
             self._report_changes()
             if ready:
                 continue
-            with contextlib.suppress(asyncio.TimeoutError):
+            with contextlib.suppress(TimeoutError):
                 await wait_for(self._wake.wait(), max(0.001, core.wake_at() - self._clock()))
 
     def _on_superseded(self, member: str) -> None:

@@ -119,7 +119,7 @@ class Listener:
             try:
                 seconds = HANDSHAKE_SECONDS + round_trips.allowance(4, host)
                 channel = await wait_for(self._authenticate(connection), seconds, release=Channel.abort)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 raise PeerError("the peer did not authenticate in time") from None
             finally:
                 self._unauthenticated -= 1

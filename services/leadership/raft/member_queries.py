@@ -60,7 +60,7 @@ class MemberQueries:
                 left = deadline - asyncio.get_running_loop().time()
                 try:
                     member, reply = await wait_for(replies.get(), max(0.0, left))
-                except asyncio.TimeoutError:
+                except TimeoutError:
                     return
                 if member in awaited:
                     awaited.discard(member)

@@ -88,7 +88,7 @@ class RaftNode(Driver):
         self._wake.set()
         try:
             return await wait_for(result, timeout_seconds)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise CommitUnconfirmedError(
                 f"entry {entry.index} was not committed within {timeout_seconds:g} s, but may commit later"
             ) from None

@@ -74,7 +74,7 @@ class Peer:
 
     async def connect_once(self) -> None:
         try:
-            with contextlib.suppress(PeerError, OSError, asyncio.TimeoutError):
+            with contextlib.suppress(PeerError, OSError, TimeoutError):
                 (await self._connect()).abort()
         finally:
             self._names.end()
@@ -156,7 +156,7 @@ class Peer:
         for address in await self._names.addresses():
             try:
                 return await self._connect_with_any_secret(address)
-            except (PeerError, OSError, asyncio.TimeoutError) as error:
+            except (TimeoutError, PeerError, OSError) as error:
                 failures.append(error)
         # A failed handshake is more informative than an unreachable address.
         failure = next((error for error in failures if isinstance(error, PeerError)), failures[-1])

@@ -19,15 +19,12 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from services.leadership.consensus.learners import configuration_error
 from services.leadership.consensus.messages import EMPTY_SNAPSHOT, Entry, Snapshot
 from services.leadership.consensus.state import LEARNER, HardState, Persist, Stored
 from services.leadership.consensus.voters import ListHistory, ListKind
 from services.leadership.raft.errors import StorageError
-
-T = TypeVar("T")
 
 _VERSION = 1
 _VERSION_WITH_MEMBERS = 2
@@ -110,7 +107,7 @@ class Storage:
         """Shut down the storage thread after ``close``. The object cannot be used afterwards."""
         self._thread.shutdown(wait=False)
 
-    async def _run(self, work: Callable[[], T]) -> T:
+    async def _run[T](self, work: Callable[[], T]) -> T:
         def translate_errors() -> T:
             try:
                 return work()

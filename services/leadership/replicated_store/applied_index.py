@@ -8,7 +8,7 @@ could differ between members.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from sqlalchemy import Connection, Insert, Table, delete, insert, select, update
 from sqlalchemy.exc import DataError, IntegrityError
@@ -18,8 +18,6 @@ from services.store.database import CALL_LIMIT_SECONDS, Database
 from services.store.errors import StoreRefusedError, StoreUnusableError
 from services.store.rows import upsert
 from services.store.schema import RAFT_NUMBERS, RAFT_STATE
-
-T = TypeVar("T")
 
 
 class AlreadyAppliedError(Exception):
@@ -53,10 +51,14 @@ class ApplyingDatabase(Database):
     def begin(self, index: int) -> None:
         self._index, self.is_written = index, False
 
-    async def read(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def read[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         return await self._database.read(work, limit_seconds=limit_seconds)
 
-    async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def write[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         """Run ``work`` and advance the index, or do neither. Raises AlreadyAppliedError or StoreError."""
         assert not self.is_written, "a replicated command must use a single transaction"
 

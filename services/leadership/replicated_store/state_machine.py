@@ -16,7 +16,7 @@ import contextlib
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 from sqlalchemy import Connection, update
@@ -34,8 +34,6 @@ from services.leadership.replicated_store.snapshot import dump, pack, replace_al
 from services.store.database import Database
 from services.store.errors import StoreError, StoreRefusedError
 from services.store.schema import RAFT_STATE
-
-T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
 _SNAPSHOT_SECONDS = 60.0  # timeout for dumping or restoring the full state
@@ -160,7 +158,7 @@ class StoreStateMachine:
         self.leader, self.log_id = await self._raft_state.leader(), await self._raft_state.log_id()
 
 
-async def _call_store(call: Awaitable[T]) -> T:
+async def _call_store[T](call: Awaitable[T]) -> T:
     try:
         return await call
     except StoreError as error:

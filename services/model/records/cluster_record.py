@@ -5,7 +5,7 @@ A server that has lost its channel, group or data looks like a master. The recor
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 from services.model.external_channel import ExternalChannel
 from services.model.keys import NO_KEY, InstanceKey
@@ -13,20 +13,20 @@ from services.model.server_runs import is_same_run
 from services.model.value import Value
 
 
-class ClusterKind(str, Enum):
+class ClusterKind(StrEnum):
     ASYNCHRONOUS = "asynchronous"
     STANDBY = "standby"  # the master is intentionally read-only
     GROUP = "group"
     GALERA = "galera"
 
 
-class Role(str, Enum):
+class Role(StrEnum):
     MASTER = "master"
     REPLICA = "replica"
     GROUP_MEMBER = "group-member"
 
 
-class WriteState(str, Enum):
+class WriteState(StrEnum):
     """The last observed write state of the master. Restarting in read-only mode does not change it."""
 
     NEVER = "never"
@@ -34,7 +34,7 @@ class WriteState(str, Enum):
     READ_ONLY = "read-only"
 
 
-class MemberState(str, Enum):
+class MemberState(StrEnum):
     """What is known about a member's data."""
 
     FOLLOWING = "following"  # nothing is wrong with it
@@ -44,7 +44,7 @@ class MemberState(str, Enum):
     DIVERGED = "diverged"  # has such transactions, and does not receive the new ones
 
 
-class Place(str, Enum):
+class Place(StrEnum):
     IN_TREE = "in the tree"
     UNKNOWN = "unknown"  # it was unreachable when the restarted master became writable
     DETACHED = "detached"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.keys import NO_KEY, InstanceKey
@@ -20,7 +20,7 @@ class Position(Value, frozen=True):
 NO_POSITION = Position(is_known=False)
 
 
-class DepartureCause(str, Enum):
+class DepartureCause(StrEnum):
     UNREACHABLE = "unreachable"
     RELAY_LOG_LOST = "relay-log-lost"
     RECONFIGURED = "reconfigured"  # moved to another source, or semi-sync disabled

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from enum import Enum
+from enum import StrEnum
 from typing import Any
 
 import msgspec
@@ -15,7 +15,7 @@ _STORED_START_IF_HELD = 1
 """Stands for ``is_held`` in the stored ``started_at``, because earlier releases reject unknown fields."""
 
 
-class Protection(str, Enum):
+class Protection(StrEnum):
     UNRECORDED = "unrecorded"
     PENDING = "pending"  # the policy is not satisfied yet, so failovers ignore it
     PROTECTED = "protected"

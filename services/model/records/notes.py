@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 
-class NoteCode(str, Enum):
+class NoteCode(StrEnum):
     EVIDENCE = "evidence"  # text
     LAST_CONTACT = "last-contact"  # seconds since the master last worked
     PAUSE = "pause"  # seconds without a writable master, in a takeover

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import NO_KEY, InstanceKey
@@ -95,7 +95,7 @@ class RecoveryStep:
     message: str
 
 
-class JournalPhase(str, Enum):
+class JournalPhase(StrEnum):
     """The progress of a step. If INTENT is the step's last entry, its outcome is unknown."""
 
     INTENT = "intent"

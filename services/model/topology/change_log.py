@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
 
 
-class ChangeLog(Generic[K]):
+class ChangeLog[K: Hashable]:
     """A log of changed keys. ``number`` counts the changes, and each reader remembers the last one it saw."""
 
     def __init__(self, limit: int = 100_000) -> None:

@@ -8,13 +8,11 @@ depends on no other relation between servers.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.ancestry import NO_UUID, was_never_polled
 
-L = TypeVar("L")
 _Link = InstanceKey | str
 """The value that linked servers share: a source key, or the UUID of a server or group."""
 
@@ -89,12 +87,12 @@ def _links_of(instance: Instance) -> Iterator[_Link]:
     yield from uuids - {"", NO_UUID}
 
 
-def _add(index: dict[L, tuple[InstanceKey, ...]], links: tuple[L, ...], key: InstanceKey) -> None:
+def _add[L](index: dict[L, tuple[InstanceKey, ...]], links: tuple[L, ...], key: InstanceKey) -> None:
     for link in links:
         index[link] = (*index.get(link, ()), key)
 
 
-def _remove(index: dict[L, tuple[InstanceKey, ...]], links: tuple[L, ...], key: InstanceKey) -> None:
+def _remove[L](index: dict[L, tuple[InstanceKey, ...]], links: tuple[L, ...], key: InstanceKey) -> None:
     for link in links:
         remaining = tuple(other for other in index.get(link, ()) if other != key)
         if remaining:

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 import msgspec
 
-T = TypeVar("T")
 
-
-class CompactLists(Generic[T]):
+class CompactLists[T]:
     """Encodes and decodes lists of the type ``kind``. The encoded form is meant to be pickled."""
 
     def __init__(self, kind: type[list[T]]) -> None:
@@ -18,7 +14,7 @@ class CompactLists(Generic[T]):
     def encode(self, values: list[T]) -> bytes | list[T]:
         try:
             return msgspec.msgpack.encode(values)
-        except (OverflowError, UnicodeError):  # such as an absurd result of ReplicationLagQuery
+        except OverflowError, UnicodeError:  # such as an absurd result of ReplicationLagQuery
             return values
 
     def decode(self, encoded: bytes | list[T]) -> list[T]:

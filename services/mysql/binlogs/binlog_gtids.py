@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 
 from services.host.timeouts import wait_for
@@ -38,7 +37,7 @@ async def locate_in_binary_logs(
             return await wait_for(_locate(server, wanted), _TOTAL_SECONDS)
         finally:
             server.connection.abort()
-    except asyncio.TimeoutError:
+    except TimeoutError:
         raise LocateError(f"{key}: reading the binary logs timed out after {_TOTAL_SECONDS:g} s") from None
     except StatementError as error:
         advice = "; orchestray's account needs REPLICATION SLAVE and REPLICATION CLIENT on this server"

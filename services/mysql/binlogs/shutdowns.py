@@ -26,7 +26,7 @@ async def was_shut_down_cleanly(key: InstanceKey, login: Login, since: BinlogCoo
                 position = since.log_pos if file == since.log_file else _FIRST_POSITION
                 if (last := await _last_event_type(connection, file, position, deadline)) != "Rotate":
                     return last == "Stop"
-    except (MySQLError, ValueError):  # the log is truncated, or gone
+    except MySQLError, ValueError:  # the log is truncated, or gone
         return False
     return False
 

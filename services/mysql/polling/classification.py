@@ -225,7 +225,7 @@ class Classifier:
             await wait_for(self._run_queries(), self._timeout)
         except MySQLError as error:
             self._record_error("connection", error)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             self._record_error("connection", TimeoutError(f"the queries timed out after {self._timeout:g} s"))
         finally:
             self._disconnect()

@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, TypeVar
 
 from services.model.gtid import GtidSet
 from services.model.instance import Instance
@@ -17,15 +16,13 @@ from services.model.instance_fields import with_fields
 from services.mysql.connection import Row
 from services.mysql.protocol.column_values import text
 
-T = TypeVar("T")
-
 _MAX_MARKS = 1000
 _DESYNCED = "2"  # the wsrep_local_state of a donor, and of a node under a global read lock
 _DESYNC_GRACE_SECONDS = 3.0
 """A backup's brief lock is no reason to move the clients."""
 
 
-class _Marks(Generic[T]):
+class _Marks[T]:
     """What a member had received at each poll, for as long as it has not applied that."""
 
     def __init__(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from enum import Enum
+from enum import StrEnum
 from functools import lru_cache
 
 from services.model.master_settings import CLOSING_NAMES, VARIABLE_NAMES
@@ -61,7 +61,7 @@ _WITH_READERS = (
 worth a process list while the server has fewer than 1,000 sessions. It also shows a full server."""
 
 
-class Topic(str, Enum):
+class Topic(StrEnum):
     """Identifies a poll query by the information that it reads."""
 
     VARIABLES = "variables"

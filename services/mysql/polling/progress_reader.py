@@ -109,7 +109,7 @@ class ProgressReader:
                 () if relay_position is None else None,
             )
             return progress, int(uptime)
-        except (ValueError, TypeError, AttributeError):  # an unexpected value or NULL
+        except ValueError, TypeError, AttributeError:  # an unexpected value or NULL
             return None
 
 

@@ -59,7 +59,7 @@ class ReplyPattern:
                     length, start = read_int(reply, at)
                 at = start + length
                 values.append(reply[start:at])
-        except (IndexError, MalformedError):
+        except IndexError, MalformedError:
             return None
         return values if at == len(reply) else None
 

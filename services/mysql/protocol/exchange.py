@@ -164,7 +164,7 @@ class Exchange:
                 chunks.append(chunk)
                 if len(chunk) < _CHUNK_BYTES and not isinstance(self._socket, ssl.SSLSocket):
                     break
-        except (BlockingIOError, ssl.SSLWantReadError):
+        except BlockingIOError, ssl.SSLWantReadError:
             pass
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 

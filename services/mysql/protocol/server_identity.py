@@ -40,7 +40,7 @@ async def resolved_name(host: str, method: str, *, timeout: float) -> str | None
     work: Callable[[str], str | None] = {"cname": _resolve_canonical_name, "ip": _resolve_address}[method]
     try:
         return await wait_for(_LOOKUPS.run(work, host), timeout)
-    except (asyncio.TimeoutError, OSError, UnicodeError):
+    except TimeoutError, OSError, UnicodeError:
         return None
 
 
@@ -72,7 +72,7 @@ async def is_same_server(
             if ids[0][0] != ids[1][0] or abs(ids[0][1] - ids[1][1]) > _UPTIME_SECONDS:
                 return False
             return await _see_same_lock(first, second, timeout)
-    except (MySQLError, ValueError, IndexError, KeyError):
+    except MySQLError, ValueError, IndexError, KeyError:
         return None
 
 
@@ -92,7 +92,7 @@ async def is_other_server(endpoint: InstanceKey, server_uuid: str, login: Login,
         async with await Connection.open(endpoint, login, timeout=timeout) as connection:
             ((row,),) = await connection.query("SELECT @@global.server_uuid AS uuid", timeout=timeout)
             return bool(server_uuid) and str(row["uuid"]) != server_uuid
-    except (MySQLError, ValueError, KeyError):
+    except MySQLError, ValueError, KeyError:
         return False
 
 

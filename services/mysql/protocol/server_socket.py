@@ -178,6 +178,6 @@ async def speaks_http(key: InstanceKey, networks: tuple[str, ...], *, timeout: f
         try:
             raw.send(b"HEAD / HTTP/1.0\r\n\r\n")
             reply = await wait_for(loop.sock_recv(raw, 5), timeout)
-        except (OSError, asyncio.TimeoutError):
+        except TimeoutError, OSError:
             return False
     return reply == b"HTTP/"

@@ -18,7 +18,7 @@ from pymysql.constants import CLIENT, SERVER_STATUS
 from services.mysql.errors import CLEARTEXT_REFUSED
 
 if TYPE_CHECKING:
-    from typing_extensions import Buffer
+    from collections.abc import Buffer
 
 
 CHARSET_ONLY = "SET NAMES utf8mb4"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from enum import Enum
+from enum import StrEnum
 
 from services.model.durability_policy import (
     is_excluded_from_automation,
@@ -26,7 +26,7 @@ from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 
 
-class Outcome(str, Enum):
+class Outcome(StrEnum):
     WRITES_CONTINUE = "writes-continue"
     FAILOVER = "automatic-failover"
     NEEDS_HUMAN = "needs-human"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -22,7 +22,7 @@ from services.planning.semi_sync.planned_stops import awaits_suspension
 from services.planning.setup.model import ServerSetup
 
 
-class Action(str, Enum):
+class Action(StrEnum):
     RESTART = "restart"
     SKIP = "skip"
     DONE = "done"

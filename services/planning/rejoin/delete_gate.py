@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import StrEnum
 
 from services.model.advice import Command
 from services.model.gtid_text import format_gtids, parse_gtids
@@ -27,7 +27,7 @@ _CONNECTION_DOUBTS = {
 }
 
 
-class Condition(str, Enum):
+class Condition(StrEnum):
     SAVED = "saved"
     RECORDED_SERVER = "recorded-server"
     UNACKNOWLEDGED = "unacknowledged"

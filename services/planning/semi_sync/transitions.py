@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from enum import Enum
+from enum import StrEnum
 
 
-class Transition(str, Enum):
+class Transition(StrEnum):
     """The values are operation names in the audit log."""
 
     RECORD = "record-durability"

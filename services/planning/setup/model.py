@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum, auto
+from enum import Enum, StrEnum, auto
 
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -17,7 +17,7 @@ _GTID_VARIABLES = ("gtid_mode", "enforce_gtid_consistency")
 _RESET = "remove persisted values, which override the option file"
 
 
-class Action(str, Enum):
+class Action(StrEnum):
     SQL = "sql"
     OPTIONS = "options"  # lines for the option file
     REMOVE_OPTIONS = "remove-options"  # names of options to delete from the option file

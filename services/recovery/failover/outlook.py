@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum
+from enum import StrEnum
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.no_recovery_reasons import (
@@ -38,7 +38,7 @@ from services.recovery.failover.shared_hosts import servers_on_host, without_nod
 from services.recovery.preconditions import RECOVERED_CODES
 
 
-class Effect(str, Enum):
+class Effect(StrEnum):
     PREVENTS = "prevents"
     DELAYS = "delays"
     ENDANGERS = "endangers"

@@ -98,11 +98,11 @@ class OutlookCache:
 
 
 def _are_same_objects(servers: Sequence[Instance], before: Sequence[Instance]) -> bool:
-    return len(servers) == len(before) and all(map(is_, servers, before))
+    return len(servers) == len(before) and all(map(is_, servers, before, strict=True))
 
 
 def _have_same_state(servers: Sequence[Instance], before: Sequence[Instance]) -> bool:
-    return len(servers) == len(before) and all(map(_has_same_state, servers, before))
+    return len(servers) == len(before) and all(map(_has_same_state, servers, before, strict=True))
 
 
 def _have_same_prospects(servers: Sequence[Instance], before: Sequence[Instance]) -> bool:
@@ -110,7 +110,7 @@ def _have_same_prospects(servers: Sequence[Instance], before: Sequence[Instance]
     record, was = servers[0].cluster_record, before[0].cluster_record
     return (
         len(servers) == len(before)
-        and all(map(_has_same_prospects, servers, before))
+        and all(map(_has_same_prospects, servers, before, strict=True))
         and all(
             _foreign_gtids(new, servers[0]) == _foreign_gtids(old, servers[0])
             for new, old in zip(servers, before, strict=True)

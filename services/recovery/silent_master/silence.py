@@ -238,7 +238,7 @@ class SilentMasterWatch:
             times = [max(self._restart_time(witness), earliest) for witness in witnesses]
             if times:
                 times[0] = min(times) - _HEAD_START_SECONDS
-            reports = await asyncio.gather(*map(self._test_witness_at, witnesses, times))
+            reports = await asyncio.gather(*map(self._test_witness_at, witnesses, times, strict=True))
         finally:
             hold.end()
         if any(report.found is WitnessVerdict.ALIVE for report in reports):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Callable
@@ -10,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from services.host.tls_files import client_context
 from services.leadership.raft.config import TlsFiles
 from tests.support.hosts.certificates import Authority
 from tests.support.nodes.node import Node, orchestray
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.long
 
 
 def _https_status(node: Node, path: str, authority: Path, caller: TlsFiles | None = None) -> int:
-    context = ssl.create_default_context(cafile=str(authority))
+    context = client_context(str(authority))
     if caller is not None:
         context.load_cert_chain(caller.certificate, caller.key)
     try:

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from services.host.tls_files import client_context
 from services.sandbox.binaries import Mysqld
 from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
@@ -259,7 +260,7 @@ def test_a_worker_needs_no_tls_files(mariadbd: Mysqld, tmp_path, request) -> Non
         f'mount -t tmpfs none {tmp_path} && exec "$@"',
         "sh",
     )
-    context = ssl.create_default_context(cafile=ca)
+    context = client_context(str(ca))
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     with ray_cluster(settings) as cluster:
         worker = cluster.start().add_worker(WORKER, without_files)

@@ -180,7 +180,7 @@ class Application:
                         row = next(rows)
                         link.cursor().execute("INSERT INTO app.written VALUES (%s, @@port)", (row,))
                         self.written.append((row, time.monotonic()))
-            except (pymysql.Error, OSError):
+            except pymysql.Error, OSError:
                 continue
 
     def _read(self, proxy):

@@ -2,7 +2,6 @@
 
 import json
 import shutil
-import ssl
 import time
 from contextlib import ExitStack
 
@@ -12,6 +11,7 @@ import pytest
 from api.access_tokens import cookie_for, new_token
 from services.config import Secret
 from services.host.ports import free_port
+from services.host.tls_files import client_context
 from tests.integration.rewind.crashes import assert_same_rows, await_rejoin, await_rewind, crash, shown
 from tests.integration.routine.routine_jobs import restart_all, starts_of
 from tests.support.changes.healing import self_healing_cluster
@@ -45,7 +45,7 @@ def production_nodes(cluster, folder, authority, cleanups):
     nodes = RaftNodes(folder, cluster.topology, cleanups, ClusterNameToAlias={".": "shop"}, **keys)
     for node in nodes.nodes:
         node.url, node.http_password = f"https://127.0.0.1:{node.port}", API_PASSWORD
-        node.tls = ssl.create_default_context(cafile=authority.file)
+        node.tls = client_context(str(authority.file))
         node.configure(HTTPAdvertise=node.url, HAProxyAgentAddress=f"127.0.0.1:{free_port()}")
     return nodes
 

@@ -9,7 +9,7 @@ import asyncio
 import contextvars
 import random
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from services.changes.errors import ChangeRefusedError
 from services.changes.step_errors import ExecutionError
@@ -29,8 +29,6 @@ from tests.simulation.walks.monitor import Monitor
 from tests.simulation.walks.site import Site
 from tests.simulation.walks.store import open_store
 from tests.support.changes.coordinators import build_coordinator
-
-T = TypeVar("T")
 
 _POLL_SECONDS = 1.0
 _IDLE_POLLS = 3
@@ -66,7 +64,7 @@ class WalkNode:
 
     # Tasks
 
-    def create_task(
+    def create_task[T](
         self, loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T], **options: Any
     ) -> asyncio.Task[T]:
         """Act as the loop's task factory, so that a kill ends every task that the product has started."""
@@ -86,7 +84,7 @@ class WalkNode:
         if self._failure is not None:
             raise self._failure
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         token = _TASKS.set(self._tasks)
         try:
             return asyncio.ensure_future(work)

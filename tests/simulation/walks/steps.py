@@ -183,7 +183,7 @@ class WalkSteps(Steps):
             await self._catch_up(step, env)
             await env.supervisor.during_switch()
             new = await self.reach(step.instance)
-        except (StepFailedError, ConnectError):
+        except StepFailedError, ConnectError:
             if was_writable and self.servers.connect_outcome(old) is CheckOutcome.OK:
                 old.read_only = False
             raise

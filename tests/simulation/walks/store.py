@@ -9,7 +9,6 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 from sqlalchemy import Connection, create_engine
 from sqlalchemy.pool import StaticPool
@@ -18,8 +17,6 @@ from services.store.database import CALL_LIMIT_SECONDS, Database
 from services.store.errors import StoreUnavailableError
 from services.store.migrate import prepare
 from services.store.store import Store
-
-T = TypeVar("T")
 
 _WRITE_SECONDS = 0.002
 
@@ -55,14 +52,18 @@ class _InlineDatabase(Database):
     last_error = ""
     _is_closed = False
 
-    async def read(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def read[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         return self._run(work)
 
-    async def write(self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS) -> T:
+    async def write[T](
+        self, work: Callable[[Connection], T], *, limit_seconds: float = CALL_LIMIT_SECONDS
+    ) -> T:
         await asyncio.sleep(_WRITE_SECONDS)
         return self._run(work)
 
-    def _run(self, work: Callable[[Connection], T]) -> T:
+    def _run[T](self, work: Callable[[Connection], T]) -> T:
         if self._is_closed:
             raise StoreUnavailableError("the node is down")
         with _shared_connection().begin() as transaction:

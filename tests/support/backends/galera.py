@@ -112,5 +112,5 @@ class Galera(SynchronousCluster):
 def _status(server: StandaloneServer, name: str) -> str:
     try:
         return server.status(name)
-    except (pymysql.MySQLError, OSError):
+    except pymysql.MySQLError, OSError:
         return ""

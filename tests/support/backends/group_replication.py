@@ -96,7 +96,7 @@ class GroupReplication(SynchronousCluster):
                 "STOP GROUP_REPLICATION", "START GROUP_REPLICATION", timeout_seconds=_REJOIN_SECONDS
             )
             wait_until(lambda: self.is_member(server), _REJOIN_SECONDS, server.log_tail)
-        except (pymysql.MySQLError, OSError, AssertionError):
+        except pymysql.MySQLError, OSError, AssertionError:
             self.recreate_group()
 
     def recreate_group(self) -> None:
@@ -137,5 +137,5 @@ class GroupReplication(SynchronousCluster):
 def _rows(server: StandaloneServer, sql: str) -> list[dict[str, object]]:
     try:
         return server.query(sql)
-    except (pymysql.MySQLError, OSError):
+    except pymysql.MySQLError, OSError:
         return []

@@ -97,7 +97,7 @@ class HAProxy:
             ):
                 cursor.execute("SELECT @@port")
                 row = cursor.fetchone()
-        except (pymysql.MySQLError, OSError):
+        except pymysql.MySQLError, OSError:
             return 0
         return int(row[0]) if row else 0
 

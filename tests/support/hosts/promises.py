@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.waiting import IS_TIMED, wait_until
 
-T = TypeVar("T")
 _MARGIN = 8
 
 
@@ -29,7 +28,7 @@ class Promise:
     def elapsed(self) -> float:
         return time.monotonic() - self._began
 
-    def wait_for(self, condition: Callable[[], T | None], describe: Callable[[], Any] = lambda: "") -> T:
+    def wait_for[T](self, condition: Callable[[], T | None], describe: Callable[[], Any] = lambda: "") -> T:
         """Wait for the condition and return its value. Fail if it is met too late or never."""
         found = wait_until(condition, self._seconds * _MARGIN - self.elapsed, describe, margin=1)
         check_speed(self.elapsed, self._seconds, describe)

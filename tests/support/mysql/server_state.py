@@ -39,6 +39,6 @@ def has_executed(server: MySQLServer, executed: str) -> bool:
 def is_reachable(server: MySQLServer) -> bool:
     try:
         server.query("SELECT 1", timeout_seconds=1)
-    except (pymysql.MySQLError, OSError):
+    except pymysql.MySQLError, OSError:
         return False
     return True

@@ -78,7 +78,7 @@ class WritingClient:
                 self._connections[server.port] = connection
             with self._connections[server.port].cursor() as cursor:
                 cursor.execute("INSERT INTO app.acknowledged (id) VALUES (%s)", (row,))
-        except (pymysql.Error, OSError):
+        except pymysql.Error, OSError:
             self._connections.pop(server.port, None)
             return False
         return True
@@ -111,5 +111,5 @@ class MasterWriter(threading.Thread):
                 for row in range(1, 1_000_000):
                     cursor.execute(f"INSERT INTO app.t VALUES ({row})")
                     self.acknowledged.append(row)
-        except (pymysql.MySQLError, OSError):
+        except pymysql.MySQLError, OSError:
             return  # the master is dead

@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Callable
 from contextlib import redirect_stderr, redirect_stdout
-from typing import Any, TypeVar
+from typing import Any
 
 import jsonschema
 
@@ -18,8 +18,6 @@ from tests.support.nodes.node import Node, WatchedCluster, orchestray
 from tests.support.outside.orchestrator_routes import CHANGES, REFUSED, ROUTES, Route
 from tests.support.outside.orchestrator_shapes import shape_mismatches
 from tests.support.waiting import MARGIN, wait_until
-
-T = TypeVar("T")
 
 REPLY_SECONDS = 30  # longer than the slowest change: discover, with 20 s
 _NOT_LEADING = "this node is not the leader"
@@ -61,7 +59,7 @@ def get(watched_cluster: WatchedCluster, path: str, **headers: str) -> Reply:
     )
 
 
-def _retry_until_leader(ask: Callable[[], T], text_of: Callable[[T], str]) -> T:
+def _retry_until_leader[T](ask: Callable[[], T], text_of: Callable[[T], str]) -> T:
     """Repeat a request while the node rejects it for not being the leader, in which case it did nothing.
 
     The node may have lost its lease on a busy machine, or have been told to step down.

@@ -5,7 +5,7 @@ It has only the tables that the import reads or must leave untouched. Times are 
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 from sqlalchemy import Connection, inspect, text
 
@@ -48,7 +48,7 @@ def make_tables(
 
     Recoveries are disabled, the replica has one registration of each kind, and the master has been promoted.
     """
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
 
     def at(hours: float) -> str:
         return (now + timedelta(hours=hours)).strftime("%Y-%m-%d %H:%M:%S")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass, replace
-from enum import Enum
+from enum import StrEnum
 from typing import Literal
 
 from tests.trials.scenario import MASTER, NODE, Fault, Flavour, Replica, Scenario, Surroundings
@@ -13,7 +13,7 @@ _LONGEST_SECONDS = 40
 _FAILOVER_SECONDS = 5  # by then, a failover has tried to attach the replicas to the successor
 
 
-class Kind(str, Enum):
+class Kind(StrEnum):
     RESET = "resets"
     DROP = "dropped packets"
     NAME = "unresolvable name"

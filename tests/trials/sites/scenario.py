@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 
 from tests.trials.scenario import Durability, Fault, Flavour, Replica, Scenario, Surroundings
 
 
-class Mishap(str, Enum):
+class Mishap(StrEnum):
     MASTER_CRASHES = "the master crashes and stays down"
     MASTER_REBOOTS = "the master crashes and boots again"
     POWER_LOSS = "the master loses power with commits unsent, and boots again"

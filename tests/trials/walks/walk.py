@@ -7,14 +7,14 @@ because the master at that step depends on how the earlier steps ended.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from enum import Enum
+from enum import StrEnum
 from typing import Literal
 
 from tests.trials.scenario import Fault, Scenario
 from tests.trials.walks.procedures import PROCEDURES, RESTORE, SPLIT
 
 
-class Kind(str, Enum):
+class Kind(StrEnum):
     FAULT = "fault"
     POWER_LOSS = "power loss"
     NODE_DOWN = "node down"
@@ -57,7 +57,7 @@ ON_ONE_SERVER = {"backup", "snapshot", "empty", "stranger", "writable stranger"}
 """The variants that hit either the master or a replica."""
 
 
-class Pace(str, Enum):
+class Pace(StrEnum):
     """What the walk waits for after an event."""
 
     AT_ONCE = "at once"

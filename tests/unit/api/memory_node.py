@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from services.analysis import AnalysisPolicy, ReplicationAnalysis, analyze
 from services.analysis.changelog import AnalysisChangelog
@@ -30,8 +29,6 @@ from services.registrations.callers import AuditRequest
 from services.registrations.request import Request, RequestContext
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
-
-T = TypeVar("T")
 
 NOW = 1000.0
 TOKEN = "ab" * 32
@@ -236,7 +233,7 @@ class MemoryNode:
         self._record("acknowledge", which, comment, owner)
         return await self.store.recoveries.acknowledge(which, owner=owner, comment=comment, at=utc_now())
 
-    async def register(self, request: Request[T]) -> T:
+    async def register[T](self, request: Request[T]) -> T:
         """Write the registration to the store as the leader would. The instances do not reflect it."""
         if not isinstance(request, AuditRequest):
             self._record("register", request)

@@ -25,7 +25,7 @@ async def test_a_cancellation_that_races_with_the_result_is_not_swallowed(turns)
 
 async def test_late_work_is_cancelled_before_the_timeout_is_raised():
     work = asyncio.ensure_future(asyncio.sleep(600))
-    with pytest.raises(asyncio.TimeoutError):
+    with pytest.raises(TimeoutError):
         await wait_for(work, 0.01)
     assert work.cancelled()
 

@@ -129,7 +129,7 @@ def test_corrupted_replies_raise_no_unexpected_exception() -> None:
             data[noise.randrange(len(data))] = noise.randrange(256)
         try:
             ReplyReader(known if seed % 2 else ()).feed(bytes(data))
-        except (MalformedError, ErrorReply):
+        except MalformedError, ErrorReply:
             continue
 
 
