@@ -17,6 +17,7 @@ from actors.predecessor import await_predecessor
 from api.cli.own_node import LocalNodeClient
 from api.cli.preflight import PreflightError, node_lock
 from services.config import ConfigurationError, Settings, load
+from services.host.files import exists
 from services.leadership.raft.errors import RaftError
 from services.leadership.replicated_store.backup import BackupError, read_backup
 from services.model.plurals import pluralize
@@ -65,7 +66,7 @@ def _load_settings(args: argparse.Namespace) -> Settings:
 @contextlib.contextmanager
 def _lock_stopped_node(settings: Settings) -> Iterator[None]:
     directory = settings.node_directory()
-    if directory.exists() and directory.stat().st_uid != os.geteuid():
+    if exists(directory) and directory.stat().st_uid != os.geteuid():
         raise PreflightError(f"{directory} belongs to another user: run this command as the service user")
     with contextlib.ExitStack() as held:
         try:
@@ -96,7 +97,7 @@ def _why_stale(settings: Settings) -> str:
 
 
 def _back_up(args: argparse.Namespace) -> str:
-    if args.file.exists() and not (args.replace and args.file.is_file()):
+    if exists(args.file) and not (args.replace and args.file.is_file()):
         raise BackupError(f"{args.file} exists: choose another file name, or add --replace")
     settings = _load_settings(args)
     if settings.RaftEnabled and not args.even_if_stale and (why := _why_stale(settings)):

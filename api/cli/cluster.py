@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from services.config import ConfigurationError
+from services.host.files import is_file
 from services.model.request_errors import NodeError
 
 _CONNECT_SECONDS = 10.0
@@ -120,7 +121,7 @@ def _fail(text: str) -> int:
 def _default_files() -> list[str]:
     from services.config import DEFAULT_LOCATIONS
 
-    files = [str(path) for path in DEFAULT_LOCATIONS if path.is_file()]
+    files = [str(path) for path in DEFAULT_LOCATIONS if is_file(path)]
     if not files:
         raise ConfigurationError(["no configuration file found: specify one with --config FILE"])
     return files

@@ -15,6 +15,7 @@ from threading import Lock
 from sqlalchemy import Connection, NullPool, create_engine, inspect, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
+from services.host.files import exists
 from services.store.creation import create_schema
 from services.store.errors import (
     StoreBusyError,
@@ -55,7 +56,7 @@ def verify(path: Path) -> None:
     """Check that the store at ``path`` exists and has the current schema. Raises StoreError."""
     try:
         _reject_directory(path)
-        if not path.exists():
+        if not exists(path):
             raise StorePathError(f"the store {path} does not exist yet: the leader creates it at startup")
     except OSError as error:
         raise StorePathError(f"the store {path} cannot be read ({error.strerror})") from error
@@ -63,7 +64,7 @@ def verify(path: Path) -> None:
 
 
 def _reject_directory(path: Path) -> None:
-    if path.is_dir():
+    if exists(path) and path.is_dir():
         raise StorePathError(f"the store {path} is a directory: specify a file instead")
 
 

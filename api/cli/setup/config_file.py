@@ -19,6 +19,7 @@ from services.config import LoadedConfiguration, from_mapping
 from services.config.environment_file import read_environment
 from services.config.files import read_json_object, read_text
 from services.config.key_names import canonical_name
+from services.host.files import exists
 
 _PASSWORD_LENGTH = 32
 """The limit of a replication password."""
@@ -32,7 +33,7 @@ class ConfigFile:
 
     def __init__(self, path: Path) -> None:
         self.path = path.absolute()
-        self.existed = self.path.exists()
+        self.existed = exists(self.path)
         # As pairs, because old files repeat keys such as "#" for comments.
         self._pairs = list(read_json_object(self.path)[0].pairs) if self.existed else []
         self._saved = list(self._pairs)
@@ -42,7 +43,7 @@ class ConfigFile:
                 f"{self.path}: EnvironmentFile: is not a string; write the file's path in quotes"
             )
         self.secrets_path = Path(named) if named else self.path.with_name("secrets.env")
-        self._variables = read_environment(self.secrets_path) if self.secrets_path.exists() else {}
+        self._variables = read_environment(self.secrets_path) if exists(self.secrets_path) else {}
         self._new_variables: dict[str, str] = {}
         if not self.existed:
             folder = Path("/var/lib/orchestray") if self.path == PACKAGED_CONFIG else self.path.parent
@@ -107,19 +108,19 @@ class ConfigFile:
             return
         if self._needs_backup:
             backup = self.path.with_name(f"{self.path.name}.{time.strftime('%Y%m%d-%H%M%S')}.bak")
-            if not backup.exists():
+            if not exists(backup):
                 write_file(backup, self.path.read_bytes(), like=self.path)
                 say(f"saved the previous configuration as {backup}")
             self._needs_backup = False
         lines = (json.dumps({name: value}, indent=2, ensure_ascii=False)[2:-2] for name, value in self._pairs)
         text = "{\n" + ",\n".join(lines) + "\n}\n"
-        write_file(self.path, text.encode(), like=self.path if self.path.exists() else None)
+        write_file(self.path, text.encode(), like=self.path if exists(self.path) else None)
         self._saved = list(self._pairs)
 
     def _save_secrets(self) -> None:
         path = self.secrets_path
-        old = read_text(path).splitlines() if path.exists() else []
-        is_private = path.exists() and not path.stat().st_mode & stat.S_IRWXO
+        old = read_text(path).splitlines() if exists(path) else []
+        is_private = exists(path) and not path.stat().st_mode & stat.S_IRWXO
         lines = (*old, *(f"{name}={_quoted(value)}" for name, value in self._new_variables.items()))
         write_file(path, "".join(f"{line}\n" for line in lines).encode(), like=path if is_private else None)
         self._variables, self._new_variables = self._variables | self._new_variables, {}

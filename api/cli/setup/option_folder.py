@@ -13,6 +13,7 @@ from pathlib import Path
 
 from api.cli.setup.files import write_file
 from services.config.files import read_text
+from services.host.files import exists
 from services.model.keys import InstanceKey
 from services.planning.setup.model import ServerSetup, SetupStep
 from services.planning.setup.option_files import option_text, option_values, parse_options
@@ -40,7 +41,7 @@ class OptionFolder:
     def publish(self, server: ServerSetup, steps: Sequence[SetupStep], count: int) -> None:
         key = server.instance.key
         if not self.is_current(server, steps, count):
-            if key not in self.changed and self.file_of(key).exists():
+            if key not in self.changed and exists(self.file_of(key)):
                 self.rewritten.add(key)
             self._write(self.file_of(key), self._due(server, steps, count))
             self.changed.add(key)
@@ -65,4 +66,4 @@ class OptionFolder:
 
 
 def _read(path: Path) -> dict[str, str]:
-    return parse_options(read_text(path).splitlines()) if path.exists() else {}
+    return parse_options(read_text(path).splitlines()) if exists(path) else {}

@@ -7,6 +7,7 @@ import secrets
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
+from services.host.files import exists
 from services.leadership.consensus.log import Log
 from services.leadership.consensus.messages import Entry, Snapshot
 from services.leadership.consensus.state import HardState, Persist, Stored
@@ -45,7 +46,7 @@ def new_cluster_id(former: str) -> str:
 
 async def read_log_summary(config: RaftConfig) -> LogSummary:
     """Read a summary of the local log. Raises StorageError if the log is unreadable or still in use."""
-    if not config.file.exists():
+    if not exists(config.file):
         return LogSummary("", 0, 0, ())
     async with _open_storage(config) as (storage, stored):
         log = Log(stored)

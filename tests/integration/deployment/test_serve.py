@@ -10,6 +10,7 @@ import socket
 import sqlite3
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -25,7 +26,7 @@ RAY_DEATH_SECONDS = 5
 
 
 def lease_of(node: Node) -> tuple[str, int]:
-    with sqlite3.connect(node.database) as connection:
+    with closing(sqlite3.connect(node.database)) as connection:
         return connection.execute("SELECT node_id, term FROM lease").fetchone()
 
 
@@ -160,7 +161,7 @@ class TestStartupErrors:
         elif kind == "directory":
             node.database.mkdir()
         else:
-            with sqlite3.connect(node.database) as connection:
+            with closing(sqlite3.connect(node.database)) as connection:
                 connection.execute("CREATE TABLE invoices (id INTEGER)")
         output = failed_start_output(node, 30)
         assert f"{node.database} " in output

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import sqlite3
 import tempfile
 from collections.abc import Callable
@@ -24,6 +25,7 @@ _WRITE_SECONDS = 0.002
 @cache
 def _template() -> sqlite3.Connection:
     template = sqlite3.connect(":memory:")
+    atexit.register(template.close)
     with tempfile.TemporaryDirectory() as folder:
         prepare(path := Path(folder) / "store.db")
         with closing(sqlite3.connect(path)) as file:
@@ -35,6 +37,7 @@ def _template() -> sqlite3.Connection:
 def _shared_connection() -> Connection:
     """Return the connection that all walks use in turn, so that each statement is compiled only once."""
     connection = create_engine("sqlite://", poolclass=StaticPool).connect()
+    atexit.register(connection.engine.dispose)
     connection.connection.driver_connection.execute("PRAGMA foreign_keys=ON")
     return connection
 

@@ -9,6 +9,7 @@ import sqlite3
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -78,7 +79,7 @@ class RunningNode:
             return await client.get(f"http://127.0.0.1:{self.port}/api/{path}", timeout=10)
 
     def lease_holder(self) -> str:
-        with sqlite3.connect(self.database) as store:
+        with closing(sqlite3.connect(self.database)) as store:
             return str(store.execute("SELECT node_id FROM lease").fetchone()[0])
 
     async def stop(self) -> None:

@@ -119,7 +119,7 @@ def test_a_directory_is_an_error(tmp_path: Path) -> None:
 
 
 def test_a_path_with_a_null_byte_is_an_error() -> None:
-    with pytest.raises(ConfigurationError, match="cannot be read: embedded null byte"):
+    with pytest.raises(ConfigurationError, match=r"cannot be read: .*embedded null"):
         load([Path("/tmp/a\0b")])
 
 
