@@ -67,7 +67,10 @@ def test_replicas_get_into_a_full_master_once_the_fault_ends(server_binary, how)
         assert_resumes(cluster, master)
         log = cluster.node.log_text
         assert log.count("is retried every few seconds") == 2, log
-        assert "restored max_connections" in log
+        # On MariaDB, old dump threads that exit as the fault ends can leave their places to the replicas.
+        was_raised = "set max_connections" in log or int(master.status("Max_used_connections")) > 41
+        if was_raised or not cluster.is_mariadb:
+            cluster.node.wait_for_log("restored max_connections")
 
 
 def test_a_new_leader_gets_into_a_full_master(server_binary):

@@ -260,6 +260,8 @@ def test_the_channel_does_not_wait_for_semi_sync_while_writes_are_held(server_bi
             cluster.supervise()
             cluster.node.wait_for_log("hold-writes of .* done", 60)
             execute(new, "SET GLOBAL rpl_semi_sync_source_enabled = 1")  # as if the hold had missed it
+            # If the hold did miss it, the log already has an earlier repair.
+            cluster.until(lambda: not cluster.is_semi_sync_source(new), 20)
             cluster.node.wait_for_log(f"unblock-replica of {new.key} done", 20)
         assert not cluster.is_semi_sync_source(new) and not is_writable(new)
 
