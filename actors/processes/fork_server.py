@@ -88,7 +88,7 @@ def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # exited workers leave no zombies
     gc.disable()  # imports make almost no garbage, and searching for it takes a tenth of their time
     for name in _PRELOADED:
-        if select.select(owner_fds, [], [], 0)[0]:  # on a busy host, the imports take many seconds
+        if _has_exited(owner, owner_fds):  # on a busy host, the imports take many seconds
             return None
         importlib.import_module(name)
     later, mtimes = list(_LOADED_LATER), dict[str, int]()
@@ -96,11 +96,13 @@ def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None
         gc.freeze()  # the collector writes to every object, which would unshare the memory pages
         mtimes |= _mtimes(_source_files() - mtimes.keys())
         ready, _, _ = select.select([listener.fileno(), *owner_fds], [], [], 0 if later else pause)
-        if not ready and Path(f"/proc/{owner}").exists():
+        if _has_exited(owner, owner_fds):
+            return None
+        if not ready:
             if later:
                 importlib.import_module(later.pop(0))
             continue
-        if ready != [listener.fileno()] or _mtimes(mtimes) != mtimes:
+        if _mtimes(mtimes) != mtimes:
             return None  # a waiting launcher starts a new server
         with contextlib.suppress(OSError, ValueError), _accept(listener) as (connection, files):
             request = _read_request(connection, files)
@@ -114,6 +116,10 @@ def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None
                 return request.with_duplicated_fds()
             if request.connection is None:
                 connection.sendall(b"1")
+
+
+def _has_exited(pid: int, pidfds: list[int]) -> bool:
+    return bool(select.select(pidfds, [], [], 0)[0]) if pidfds else not Path(f"/proc/{pid}").exists()
 
 
 @contextlib.contextmanager

@@ -8,6 +8,7 @@ import ssl
 from collections.abc import Callable, Hashable, Iterable
 from pathlib import Path
 
+_MFD_CLOEXEC = 1
 Stamp = tuple[int, int, int] | None
 _contexts: dict[Hashable, tuple[list[Stamp], ssl.SSLContext]] = {}
 _copies: dict[str, Path] = {}
@@ -26,9 +27,19 @@ def install_copies(copies: dict[str, bytes]) -> None:
     """Hold the files that this host lacks in memory, so that no private key is written to its disk."""
     for file, content in copies.items():
         if file not in _copies and not os.access(file, os.R_OK):
-            _copies[file] = Path(f"/proc/self/fd/{os.memfd_create('tls')}")
+            _copies[file] = Path(f"/proc/self/fd/{_memory_file()}")
         if file in _copies and _copies[file].read_bytes() != content:
             _copies[file].write_bytes(content)
+
+
+def _memory_file() -> int:
+    """Call the C library, because conda-forge's Python, which the packages bundle, lacks ``memfd_create``."""
+    import ctypes
+
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(b"tls", _MFD_CLOEXEC)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
 
 
 def local_path(file: str) -> str:
