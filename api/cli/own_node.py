@@ -7,6 +7,7 @@ import http.client
 import json
 import ssl
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -58,8 +59,12 @@ class LocalNodeClient:
     def get(self, path: str, timeout: float) -> Any:
         """Request a path and return the parsed JSON. Raises OSError, ValueError or HTTPException."""
         request = urllib.request.Request(f"{self._url}/{path}", headers=self._headers)  # noqa: S310
-        with self._opener().open(request, timeout=timeout) as reply:
-            return json.loads(reply.read(_MAX_REPLY_BYTES))
+        try:
+            with self._opener().open(request, timeout=timeout) as reply:
+                return json.loads(reply.read(_MAX_REPLY_BYTES))
+        except urllib.error.HTTPError as error:
+            error.close()
+            raise
 
     def follow_events(self, handle: Callable[[Mapping[str, Any]], None]) -> None:
         """Poll for the node's events and pass each to ``handle``, until the process exits."""

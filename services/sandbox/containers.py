@@ -118,7 +118,7 @@ class _Container:
     def _release(self) -> None:
         if self._input is not None:
             raw = self._input._sock  # closing the stream does not close the socket
-            self._input.close()
+            self._input._response.close()  # it owns the stream
             raw.close()
             self._input = None
         self._engine.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import json
 import os
 import shutil
@@ -87,6 +88,7 @@ def test_servers_in_containers_replicate_and_can_be_killed_and_paused(image: str
         topology.stop()
     assert not any(server.is_running for server in topology.servers)
     wait_until(lambda: _container_count() == 0, 20)
+    gc.collect()  # fails this test, and not a later one, if a container has left a stream open
 
 
 def test_containers_end_with_the_process_that_started_them(image: str) -> None:
