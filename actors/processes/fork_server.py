@@ -96,14 +96,12 @@ def _accept_and_fork(listener: socket.socket, owner: int) -> _ForkRequest | None
         gc.freeze()  # the collector writes to every object, which would unshare the memory pages
         mtimes |= _mtimes(_source_files() - mtimes.keys())
         ready, _, _ = select.select([listener.fileno(), *owner_fds], [], [], 0 if later else pause)
-        if _has_exited(owner, owner_fds):
-            return None
+        if _has_exited(owner, owner_fds) or (ready and _mtimes(mtimes) != mtimes):
+            return None  # a waiting launcher starts a new server
         if not ready:
             if later:
                 importlib.import_module(later.pop(0))
             continue
-        if _mtimes(mtimes) != mtimes:
-            return None  # a waiting launcher starts a new server
         with contextlib.suppress(OSError, ValueError), _accept(listener) as (connection, files):
             request = _read_request(connection, files)
             if os.fork() == 0:
