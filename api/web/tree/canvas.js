@@ -134,4 +134,4 @@ export function Canvas({ tree, chosen, choose, center }) {
 /** What is below a server: click to fold, drag to move its replicas. */
 const Handle = memo((/** @type {{ id: string, name: string, x: number, y: number, count: number, isShut: boolean }} */ { id, name, x, y, count, isShut }) => html`
   <button class=${`handle${isShut ? ' shut' : ''}`} tabindex="-1" data-all=${id} title=${`${many(count, 'replica')}. Click to ${isShut ? 'unfold' : 'fold'}, drag to move the replicas`}
-    aria-label=${`${isShut ? 'Unfold' : 'Fold'} the replicas of ${name}`} style=${{ transform: `translate(${x}px, ${y}px)` }}>${count}</button>`);
+    aria-label=${`${isShut ? 'Unfold' : 'Fold'} ${many(count, 'replica')} of ${name}`} style=${{ transform: `translate(${x}px, ${y}px)` }}>${count}</button>`);
