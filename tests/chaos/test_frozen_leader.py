@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 
 from services.sandbox.binaries import Mysqld
+from services.sandbox.processes import Process
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.mysql.general_log import general_log, start_general_log
@@ -186,11 +187,13 @@ def test_a_leader_that_outlives_its_head_is_killed_by_the_new_leader(deployment:
     deployment.kill_master()
     wait_until(deployment.hook_began.exists, 20)
     cluster.head.spared.add(orphan.pid)
-    # The order matters: an already stopped process gets SIGHUP and SIGCONT when its parent dies.
-    parent = parent_of(orphan.pid)
-    assert cluster.ray_process("raylet").signal(signal.SIGKILL)
-    wait_until(lambda: parent_of(orphan.pid) != parent, 5)
+    # The order matters: an already stopped process gets SIGHUP and SIGCONT when its parent dies, and a
+    # running one exits when its raylet dies.
+    fork_server = Process.of(parent_of(orphan.pid))
+    assert fork_server.signal(signal.SIGKILL)
+    wait_until(lambda: parent_of(orphan.pid) != fork_server.pid, 5)
     assert orphan.signal(signal.SIGSTOP)
+    assert cluster.ray_process("raylet").signal(signal.SIGKILL)
     wait_until(lambda: not cluster.head.is_active, 20)
     deployment.hook_ends.touch()
     wait_until(lambda: len(cluster.actors("leader")) == 2, HEAD_RESTART_SECONDS, cluster.tracker.processes)
