@@ -54,7 +54,8 @@ def test_mutual_tls_accepts_only_trusted_certificates_with_a_valid_ou(
     assert _https_status(node, "api/clusters", authority.file, authority.files("dba1", "dba")) == 200
     assert _https_status(node, "api/clusters", authority.file, authority.files("app1", "app")) == 401
     untrusted = Authority(tmp_path / "other").files("dba1", "dba")
-    with pytest.raises(OSError, match=r"(?i)unknown ca|reset|eof|alert|remote end"):
+    # With TLS 1.3, the server can close the connection while the client is already sending its request.
+    with pytest.raises(OSError, match=r"(?i)unknown ca|reset|eof|alert|remote end|broken pipe"):
         _https_status(node, "api/clusters", authority.file, untrusted)
     with pytest.raises(OSError, match=r"(?i)reset|remote end|disconnected|aborted|refused"):
         node.get("clusters")
