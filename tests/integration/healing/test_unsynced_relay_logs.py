@@ -16,7 +16,9 @@ def cut_power(cluster, replica, *also):
         lock.query("LOCK TABLES app.written READ")
         synced = log.stat().st_size
         rows = commit(master)
-        cluster.until(lambda: max(rows).to_bytes(8, "little") in log.read_bytes())
+        # One acknowledgement completes a commit, so another replica may not have the last row yet.
+        logs = [max(server.data_directory.glob("relay.0*")) for server in cluster.servers[1:]]
+        cluster.until(lambda: all(max(rows).to_bytes(8, "little") in file.read_bytes() for file in logs))
         for server in (replica, *also):
             server.signal_kill()
     for server in (replica, *also):
