@@ -107,6 +107,10 @@ def test_a_server_unseen_for_too_long_is_forgotten(mysqld: Mysqld) -> None:
         cleanup.callback(shutil.rmtree, patched, ignore_errors=True)
         watched = cleanup.enter_context(run_watched_cluster(mysqld, TopologySpec(replicas=2)))
         node, (lost, other) = watched.node, watched.topology.replicas
+        # A server's row is added first, and its poll is stored later.
+        with closing(sqlite3.connect(node.database)) as store:
+            stored = "SELECT host FROM known_instances WHERE facts != ''"
+            wait_until(lambda: len(store.execute(stored).fetchall()) == 3)
         assert node.stop() == 0
         lost.kill()
         long_ago = add_seconds(utc_now(), -11 * 24 * 3600.0)
