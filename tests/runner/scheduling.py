@@ -74,3 +74,8 @@ def pytest_collection_finish() -> None:
     """Freeze the collected tests: under load, the garbage collector scans them until connections time out."""
     gc.collect()
     gc.freeze()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    # Hypothesis asks the collector what refers to its own generator, and frozen objects are not reported.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed an object")

@@ -37,6 +37,12 @@ def test_skips(): pytest.skip("no  server")
 def test_fails(): assert pathlib.Path("fixed").exists()
 def test_fails_in_teardown(checked_afterwards): pass
 """
+PROPERTY_TEST = """
+from hypothesis import given, strategies
+
+@given(strategies.integers())
+def test_property(number): pass
+"""
 SUPERVISOR = """
 import sys
 from tests.runner.supervision import interrupt_on_signals, run_supervised
@@ -236,6 +242,18 @@ def test_a_continued_run_repeats_only_the_tests_that_have_not_passed(
     assert " 2 passed" in summary()
     assert "passed" not in summary()
     assert count_skips(tmp_path / "progress") == {"no server": 1}
+
+
+@pytest.mark.slow
+def test_the_first_property_test_of_a_process_passes_in_ci(tmp_path: Path) -> None:
+    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
+    (tmp_path / "test_sample.py").write_text(PROPERTY_TEST)
+    command = [sys.executable, "-m", "pytest", "-p", "tests.runner.scheduling"]
+    in_ci = ENVIRONMENT | {"CI": "true"}
+    done = subprocess.run(
+        command, cwd=tmp_path, env=in_ci, capture_output=True, text=True, timeout=300, check=False
+    )
+    assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.slow
