@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
 from services.model.channel import HOST_BLOCKED, TOO_MANY_CONNECTIONS
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
-from services.mysql.errors import ConnectError, LostError
+from services.mysql.errors import ConnectError, LostError, StatementError
 from services.mysql.protocol.admin_port import AdminPort
 from services.mysql.session import FencedSession, LeaderLease
 from services.mysql.watching.standby import StandbyConnections
@@ -132,8 +132,29 @@ class Sessions:
         """Return whether the session has a new connection, which is to be kept."""
         return self._kept.get(key) is False
 
-    async def on_busy_server(self, server: Instance) -> FencedSession:
-        """Return a session on a server whose thread pool may be full, if necessary at its admin port."""
+    @asynccontextmanager
+    async def on_busy_server(self, server: Instance) -> AsyncIterator[FencedSession]:
+        """Provide a session on a server whose thread pool may be full, if necessary at its admin port.
+
+        An earlier session in that pool needs a thread to exit, even if it is killed, and until then keeps the
+        leader's locks. In that case the session is an independent one.
+        """
+        independent = None
+        try:
+            session = await self._at_admin_port_or_ordinary(server)
+        except StatementError:
+            if (port := AdminPort.of(server)) is None:
+                raise
+            session = independent = await FencedSession.independent_on(
+                await port.connect(self._login), self._login, self._lease, self._timing.statement, "pool"
+            )
+        try:
+            yield session
+        finally:
+            if independent is not None:
+                await independent.close()
+
+    async def _at_admin_port_or_ordinary(self, server: Instance) -> FencedSession:
         self.retry_failed(server.key)
         if self.get_if_ready(server.key) is None and (port := AdminPort.of(server)) is not None:
             with suppress(ConnectError):

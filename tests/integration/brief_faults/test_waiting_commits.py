@@ -113,17 +113,21 @@ def test_the_leader_keeps_a_way_in_that_a_privileged_application_cannot_take(ser
         )
 
 
+def use_thread_pool(cluster, max_threads):
+    pool = {
+        "thread-handling": "pool-of-threads",
+        "thread-pool-size": "2",
+        "thread-pool-max-threads": max_threads,
+    }
+    add_admin_port(cluster.topology, pool)
+    cluster.servers[0].execute("SET GLOBAL read_only = 0")
+
+
 @pytest.mark.parametrize("max_threads", ["65536", "12"])
 def test_replicas_get_into_a_thread_pool(mariadbd, max_threads):
     with firewalled_cluster(mariadbd, 1) as cluster:
         master = cluster.servers[0]
-        pool = {
-            "thread-handling": "pool-of-threads",
-            "thread-pool-size": "2",
-            "thread-pool-max-threads": max_threads,
-        }
-        add_admin_port(cluster.topology, pool)
-        master.execute("SET GLOBAL read_only = 0")
+        use_thread_pool(cluster, max_threads)
         limits = [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")]
         start_crowd(cluster)
         with cut_off(master):
@@ -131,6 +135,21 @@ def test_replicas_get_into_a_thread_pool(mariadbd, max_threads):
             assert cluster.writers.are_blocked_for(12)
         assert_resumes(cluster, master)
         assert [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")] == limits
+
+
+def test_a_pool_is_widened_although_a_session_in_it_keeps_the_leaders_lock(mariadbd):
+    """As after an attempt that was cancelled while the pool filled: that session needs a thread to exit."""
+    with firewalled_cluster(mariadbd, 1) as cluster:
+        use_thread_pool(cluster, "12")
+        master = start_crowd(cluster)
+        cluster.client("disable-global-recoveries")  # or the leader kills the holder before the pool is full
+        with connect(master, cluster.topology.accounts.orchestray) as holder:
+            holder.query("DO GET_LOCK('orchestray:orchestray', 5)")
+            with cut_off(master):
+                cluster.node.wait_for_log("MasterWithTooManyConnections")
+                assert cluster.writers.are_blocked_for(8)
+            cluster.client("enable-global-recoveries")
+            assert_resumes(cluster, master)
 
 
 def test_replicas_get_into_a_master_that_was_last_polled_while_read_only(mariadbd):
