@@ -11,12 +11,14 @@ from services.model.channel import HOST_BLOCKED, TOO_MANY_CONNECTIONS
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
-from services.mysql.errors import ConnectError, LostError, StatementError
+from services.mysql.errors import ConnectError, LostError
 from services.mysql.protocol.admin_port import AdminPort
-from services.mysql.session import FencedSession, LeaderLease
+from services.mysql.session import FencedSession, LeaderLease, LocksInUseError
 from services.mysql.watching.standby import StandbyConnections
 from services.planning.timing import Timing
 
+_POOL_LOCK_WAIT_SECONDS = 0.3
+"""A full pool must be widened before the next witness test cancels the attempt."""
 _STANDBY_SECONDS = 0.15
 
 
@@ -142,7 +144,7 @@ class Sessions:
         independent = None
         try:
             session = await self._at_admin_port_or_ordinary(server)
-        except StatementError:
+        except LocksInUseError:
             if (port := AdminPort.of(server)) is None:
                 raise
             session = independent = await FencedSession.independent_on(
@@ -160,7 +162,7 @@ class Sessions:
             with suppress(ConnectError):
                 connection, timeout = await port.connect(self._login), self._timing.statement
                 self._open[server.key] = await FencedSession.on(
-                    connection, self._login, self._lease, timeout=timeout
+                    connection, self._login, self._lease, timeout=timeout, lock_wait=_POOL_LOCK_WAIT_SECONDS
                 )
                 self._kept.pop(server.key, None)  # that port admits few connections
         return await self.on(server.key)

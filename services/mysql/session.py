@@ -77,6 +77,10 @@ class NewerTermError(LeaseEndedError):
     """A leader with a newer term, or another leader with the same term, holds its lock on the server."""
 
 
+class LocksInUseError(StatementError):
+    """An earlier session has not released the leader's locks, although it was killed."""
+
+
 class LeaderLease(Protocol):
     """A leader's authority to change servers: its term, and the time left on its lease by the local clock."""
 
@@ -207,7 +211,13 @@ class FencedSession:
 
     @classmethod
     async def on(
-        cls, connection: Connection, login: Login, lease: LeaderLease, *, timeout: float
+        cls,
+        connection: Connection,
+        login: Login,
+        lease: LeaderLease,
+        *,
+        timeout: float,
+        lock_wait: float = _LOCK_WAIT_SECONDS,
     ) -> FencedSession:
         """Start a session like ``open``, but on an authenticated connection, which the session then owns."""
         try:
@@ -216,7 +226,7 @@ class FencedSession:
             sql = f"{_FENCES}; {HELLO}; {_lock_query(lease)}"
             rows = await connection.query(sql, timeout=timeout)
             session = cls(PolledServer(connection, rows[1][0]), lease, login)
-            await session._acquire_locks(rows[2][0], timeout)
+            await session._acquire_locks(rows[2][0], timeout, lock_wait)
         except BaseException:
             connection.abort()
             raise
@@ -306,9 +316,9 @@ class FencedSession:
         finally:
             self.dialect = before
 
-    async def _acquire_locks(self, row: Row, timeout: float) -> None:
+    async def _acquire_locks(self, row: Row, timeout: float, lock_wait: float) -> None:
         """Acquire the locks, retrying while they are in use. ``row`` is the result of the first attempt."""
-        deadline, was_rivalled = time.monotonic() + _LOCK_WAIT_SECONDS, False
+        deadline, was_rivalled = time.monotonic() + lock_wait, False
         while time.monotonic() < deadline:
             if row["newer"] is not None:
                 self._lease.superseded(self.key)
@@ -329,7 +339,7 @@ class FencedSession:
             was_rivalled = row["taken"] == _HELD_BY_RIVAL
             await asyncio.sleep(0.02)
             row = (await self._connection.query(_lock_query(self._lease), timeout=timeout))[0][0]
-        raise StatementError(self.key, f"timed out waiting for another session to release {self._lock!r}")
+        raise LocksInUseError(self.key, f"timed out waiting for another session to release {self._lock!r}")
 
     async def _kill_session(self, thread_id: int | None, timeout: float) -> None:
         """Kill a session that holds one of the locks, without waiting for it to exit."""
