@@ -79,12 +79,13 @@ class CommitSampler:
         return not has_committed and now >= self._not_before
 
     async def after_poll(
-        self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float
+        self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float, may_sample: bool
     ) -> None:
-        """Take a sample if one is due and the master has written nothing since the previous poll."""
+        """Forget a wait if the master has written since the previous poll. Otherwise take a due sample."""
         now, self.is_disk_full = time.monotonic(), False
         executed = polled.executed_gtid_set if polled.gtid_mode == "ON" else ""
-        if self.is_due(polled.self_coordinates if is_writable_master(polled) else None, now, executed):
+        position = polled.self_coordinates if is_writable_master(polled) else None
+        if self.is_due(position, now, executed) and may_sample:
             await self.take_sample(connection, dialect, timeout=timeout)
             if self.found is None:
                 self._not_before = now + self._backoff.next()

@@ -207,9 +207,13 @@ class ServerChecks:
         self.contact_at, self._is_shutting_down = time.monotonic(), False
         self._lacks_grants = bool(instance.lacking_privileges or (self.server and self.server.complaint))
         elapsed = self.contact_at - began
-        if self.server is not None and not self._hooks.is_in_burst():
+        if self.server is not None:
             await self._commits.after_poll(
-                self.server.connection, self.server.dialect, instance, timeout=self._policy.connect_timeout
+                self.server.connection,
+                self.server.dialect,
+                instance,
+                timeout=self._policy.connect_timeout,
+                may_sample=not self._hooks.is_in_burst(),
             )
         self.classifier.poll_succeeded()
         if round_trips.allowance(1, self.key.hostname):

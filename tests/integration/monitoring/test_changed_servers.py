@@ -13,6 +13,7 @@ import pymysql
 import pytest
 
 from services.model.channel import ThreadState
+from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import Instance, Observation
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
@@ -210,3 +211,30 @@ async def test_enabled_semi_sync_is_reported_by_the_first_check_of_a_burst(
     finally:
         mariadb_server.execute("SET GLOBAL rpl_semi_sync_master_enabled = OFF")
         await watcher.stop()
+
+
+async def test_a_check_of_a_burst_does_not_report_a_wait_that_has_ended(
+    make_each_topology: MakeTopology,
+) -> None:
+    """A burst follows each reconnect of a replica, and the policy would try to release those commits."""
+    topology, seen = make_each_topology(replicas=1), list[Observation]()
+    master, (replica,) = topology.master, topology.replicas
+    replica.execute(replica.flavour.to_dialect("STOP REPLICA IO_THREAD"))
+    waiting = asyncio.ensure_future(
+        asyncio.to_thread(master.execute, "CREATE DATABASE waited", timeout_seconds=60)
+    )
+    watcher = Watcher(master.key, login_of(topology), POLICY, seen.append)
+    watcher.start()
+    try:
+        await wait_until_async(lambda: seen and is_waiting_for_ack(seen[-1].commit_wait))
+        with mock.patch("services.mysql.watching.watcher.BURST_SECONDS", (0.0, 600.0, 600.0, 600.0)):
+            watcher.check_now(burst=True)
+            await asyncio.to_thread(replica.execute, replica.flavour.to_dialect("START REPLICA IO_THREAD"))
+            await waiting
+            await asyncio.to_thread(master.execute, "DROP DATABASE waited")
+            seen.clear()
+            watcher.check_now()
+            polled = await wait_until_async(lambda: next((one for one in seen if one.is_awaited), None))
+    finally:
+        await watcher.stop()
+    assert polled.instance is not None and polled.commit_wait is None
