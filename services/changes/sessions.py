@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import replace
 
 from services.model.channel import HOST_BLOCKED, TOO_MANY_CONNECTIONS
@@ -79,6 +79,7 @@ class Sessions:
                 self._open[key] = session
                 if key in self._known:
                     session.semi_sync_names = self._known[key].semi_sync_source_names
+            await session.require_leader_locks(timeout=self._timing.statement)
             if key in self._known:
                 session.select_channel(self._known[key])
             return session
@@ -125,7 +126,10 @@ class Sessions:
         """Prefer the spare connection to a server that is filling up. `close` keeps it as the spare."""
         if self._spare is None or not self._spare.is_wanted(key):
             return
-        session = await self._session_from(self._spare, key, self._timing.statement)
+        try:
+            session = await self._session_from(self._spare, key, self._timing.statement)
+        except LocksInUseError:  # the admin port may still help
+            session = None
         self._kept[key] = session is not None
         if session is not None:
             self._open[key] = session
@@ -134,37 +138,21 @@ class Sessions:
         """Return whether the session has a new connection, which is to be kept."""
         return self._kept.get(key) is False
 
-    @asynccontextmanager
-    async def on_busy_server(self, server: Instance) -> AsyncIterator[FencedSession]:
-        """Provide a session on a server whose thread pool may be full, if necessary at its admin port.
-
-        An earlier session in that pool needs a thread to exit, even if it is killed, and until then keeps the
-        leader's locks. In that case the session is an independent one.
-        """
-        independent = None
-        try:
-            session = await self._at_admin_port_or_ordinary(server)
-        except LocksInUseError:
-            if (port := AdminPort.of(server)) is None:
-                raise
-            session = independent = await FencedSession.independent_on(
-                await port.connect(self._login), self._login, self._lease, self._timing.statement, "pool"
-            )
-        try:
-            yield session
-        finally:
-            if independent is not None:
-                await independent.close()
-
-    async def _at_admin_port_or_ordinary(self, server: Instance) -> FencedSession:
+    async def on_busy_server(self, server: Instance) -> FencedSession:
+        """Return a session for widening a thread pool that may be full, if necessary at the admin port."""
         self.retry_failed(server.key)
         if self.get_if_ready(server.key) is None and (port := AdminPort.of(server)) is not None:
             with suppress(ConnectError):
-                connection, timeout = await port.connect(self._login), self._timing.statement
-                self._open[server.key] = await FencedSession.on(
-                    connection, self._login, self._lease, timeout=timeout, lock_wait=_POOL_LOCK_WAIT_SECONDS
+                session = self._open[server.key] = await FencedSession.on(
+                    await port.connect(self._login),
+                    self._login,
+                    self._lease,
+                    timeout=self._timing.statement,
+                    lock_wait=_POOL_LOCK_WAIT_SECONDS,
+                    is_admin_port=True,
                 )
                 self._kept.pop(server.key, None)  # that port admits few connections
+                return session
         return await self.on(server.key)
 
     def get_if_ready(self, key: InstanceKey) -> FencedSession | None:
@@ -198,7 +186,10 @@ class Sessions:
         self._deferred_errors.pop(key, None)
 
     async def reconnect(self, key: InstanceKey, *, or_admin_port: bool = False) -> FencedSession:
-        """Open a new session, with the short timeout, on a server that may be dead."""
+        """Open a new session, with the short timeout, on a server that may be dead.
+
+        At the admin port, it is only fit for a fence, because it may lack the leader's locks.
+        """
         previous = self._open.pop(key, None)
         if previous is not None:
             await previous.close()

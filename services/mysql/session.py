@@ -14,6 +14,9 @@ The following measures prevent a former leader from making changes:
 - A statement that may block for a long time runs in a second session, so that the locks can still be taken
   over and the server can still be read. Its guard checks the main session's lock. The second session holds a
   lock of its own, which lets the session that takes over find and kill it.
+- A killed session in a full thread pool runs no further statement, but keeps its locks until it gets a
+  thread. A session at the admin port then holds a substitute lock, with which it may only widen the pool or
+  fence the server. Other changes wait until it has acquired the leader's locks.
 - ``wait_timeout=1`` disconnects a paused leader, while a running leader sends pings. ``lock_wait_timeout``
   aborts a statement that waits for a metadata lock. It is shorter than the statement timeout, so that the
   error shows the cause. Like all sessions, it uses UTC, which has no daylight saving time changes.
@@ -185,7 +188,7 @@ class FencedSession:
         self._clock: tuple[float, datetime] | None = None
         self._ping_task: asyncio.Task[None] | None = None
         self._used_at = time.monotonic()
-        self._is_released = False
+        self._is_released = self._is_substitute = False
 
     @classmethod
     async def open(
@@ -205,7 +208,7 @@ class FencedSession:
         """Open a session like ``open``, but at the admin port if only that port responds."""
         _require_lease(lease, port.server.key)
         connection, is_admin = await port.connect_to_either(login, timeout=timeout, prefers_ordinary=True)
-        session = await cls.on(connection, login, lease, timeout=timeout)
+        session = await cls.on(connection, login, lease, timeout=timeout, is_admin_port=is_admin)
         session._admin_port, session.uses_admin_port = port, is_admin
         return session
 
@@ -218,15 +221,23 @@ class FencedSession:
         *,
         timeout: float,
         lock_wait: float = _LOCK_WAIT_SECONDS,
+        is_admin_port: bool = False,
     ) -> FencedSession:
-        """Start a session like ``open``, but on an authenticated connection, which the session then owns."""
+        """Start a session like ``open``, but on an authenticated connection, which the session then owns.
+
+        At the admin port, it may hold only the substitute lock. See ``require_leader_locks``.
+        """
         try:
             _require_lease(lease, connection.key)
             _check_may_change(login, connection.key)
             sql = f"{_FENCES}; {HELLO}; {_lock_query(lease)}"
             rows = await connection.query(sql, timeout=timeout)
             session = cls(PolledServer(connection, rows[1][0]), lease, login)
-            await session._acquire_locks(rows[2][0], timeout, lock_wait)
+            try:
+                await session._acquire_locks(rows[2][0], timeout, lock_wait)
+            except LocksInUseError:
+                if not (is_admin_port and await session._acquire_substitute_lock(timeout)):
+                    raise
         except BaseException:
             connection.abort()
             raise
@@ -287,7 +298,7 @@ class FencedSession:
         server = await _with_lock(connection, f"{self._lock}:beside", _FENCES, timeout)
         holder = self._connection.thread_id
         session = FencedSession(server, self._lease, self._login, lock_holder=holder)
-        session._ping_task = asyncio.ensure_future(session._keep_alive())
+        session._lock, session._ping_task = self._lock, asyncio.ensure_future(session._keep_alive())
         return session
 
     def select_channel(self, known: Instance) -> None:
@@ -319,7 +330,7 @@ class FencedSession:
     async def _acquire_locks(self, row: Row, timeout: float, lock_wait: float) -> None:
         """Acquire the locks, retrying while they are in use. ``row`` is the result of the first attempt."""
         deadline, was_rivalled = time.monotonic() + lock_wait, False
-        while time.monotonic() < deadline:
+        while True:
             if row["newer"] is not None:
                 self._lease.superseded(self.key)
                 raise NewerTermError(
@@ -331,6 +342,11 @@ class FencedSession:
                 return
             if row["taken"] != _HELD_BY_RIVAL:
                 await self._kill_session(row["ours" if row["taken"] == _HELD_BY_US else "holder"], timeout)
+                if time.monotonic() > deadline:  # never while another leader may hold them
+                    name = _lock_name(self._lease)
+                    raise LocksInUseError(
+                        self.key, f"timed out waiting for another session to release {name!r}"
+                    )
             elif was_rivalled:  # the first time, it may be this leader's own session releasing its locks
                 self._lease.rivalled(self.key)
                 raise NewerTermError(
@@ -339,7 +355,20 @@ class FencedSession:
             was_rivalled = row["taken"] == _HELD_BY_RIVAL
             await asyncio.sleep(0.02)
             row = (await self._connection.query(_lock_query(self._lease), timeout=timeout))[0][0]
-        raise LocksInUseError(self.key, f"timed out waiting for another session to release {self._lock!r}")
+
+    async def _acquire_substitute_lock(self, timeout: float) -> bool:
+        self._lock = f"{_lock_name(self._lease)}:pool"
+        rows = await self._connection.query(f"SELECT GET_LOCK('{self._lock}', 0) AS taken", timeout=timeout)
+        self._is_substitute = bool(rows[0][0]["taken"] == 1)
+        return self._is_substitute
+
+    async def require_leader_locks(self, *, timeout: float) -> None:
+        """Acquire the leader's locks if the session holds the substitute. Raises the errors of ``open``."""
+        if self._is_substitute:
+            async with self._exclusive_use():
+                rows = await self._connection.query(_lock_query(self._lease), timeout=timeout)
+                await self._acquire_locks(rows[0][0], timeout, _LOCK_WAIT_SECONDS)
+                self._lock, self._is_substitute = _lock_name(self._lease), False
 
     async def _kill_session(self, thread_id: int | None, timeout: float) -> None:
         """Kill a session that holds one of the locks, without waiting for it to exit."""

@@ -86,11 +86,7 @@ async def _add_connections(
 @implements(StepKind.WIDEN_THREAD_POOL)
 async def widen_thread_pool(step: Step, env: Environment) -> None:
     """Let a pool start a thread for each connection, and without delay, if commits wait in it."""
-    async with env.sessions.on_busy_server(env.state.before[step.instance]) as master:
-        await _widen_thread_pool(step, env, master)
-
-
-async def _widen_thread_pool(step: Step, env: Environment, master: FencedSession) -> None:
+    master = await env.sessions.on_busy_server(env.state.before[step.instance])
     # A full pool is slow to serve even this session, so one round trip must do.
     waiting, variables = await master.read_all(WAITING_COMMITS, _LIMITS, timeout=env.timing.statement)
     values = {name: int(value) for name, value in named_values(variables).items()}

@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
 
 import pymysql
 import pytest
 
 from services.changes.sessions import Sessions
+from services.changes.steps.fencing import fence
 from services.inspection import pool_survey
 from services.model.instance import CheckOutcome
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError
 from services.mysql.protocol.admin_port import AdminPort
+from services.mysql.session import FencedSession, LocksInUseError, NewerTermError
 from services.planning.timing import Timing
 from tests.integration.api.check_command import check, minimal_settings
 from tests.support.changes.fakes import FakeLease
@@ -25,6 +27,7 @@ from tests.support.changes.recovery_rules import await_received
 from tests.support.hosts.promises import check_speed
 from tests.support.mysql.faulty_ports import Proxy
 from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.mysql.thread_pool import SMALL_POOL, add_admin_port, admin_port_options, pile_up
 from tests.support.nodes.live_node import live_node
 from tests.support.waiting import wait_until
@@ -90,6 +93,58 @@ async def test_the_successor_fetches_what_only_the_fenced_master_has(make_mariad
             other.close()
     assert harness.rows(harness.server(outcome.successor)) >= {1, 2, *acknowledged}
     assert is_port_shared or not acknowledged
+
+
+@contextmanager
+def pile_up_behind_a_leader(harness, holder="test", term=7):
+    """Fill the pool while a session in it holds a leader's locks. That session needs a thread to exit."""
+    with connect(harness.master, harness.topology.accounts.orchestray) as stuck:
+        stuck.query(
+            "DO "
+            + ", ".join(f"GET_LOCK('orchestray:test{end}', 0)" for end in ("", f"#{holder}", f":{term}"))
+        )
+        with pile_up(harness.topology) as acknowledged:
+            yield acknowledged
+
+
+@pytest.mark.parametrize(("holder", "term"), [("test", 7), ("former", 6)], ids=["own", "of a former leader"])
+async def test_a_master_is_fenced_although_its_pool_keeps_a_session_with_the_locks(
+    make_mariadb_topology, holder, term
+):
+    harness = pooled_cluster(make_mariadb_topology, "lossless")
+    await harness.poll_all()
+    with pile_up_behind_a_leader(harness, holder, term) as acknowledged:
+        outcome = await harness.recover()
+        assert not outcome.error
+        harness.assert_sound(outcome, rows=harness.rows(harness.master))
+    assert harness.rows(harness.server(outcome.successor)) >= {1, *acknowledged}
+
+
+async def test_a_fence_without_the_locks_is_undone_only_with_them(make_mariadb_topology):
+    harness = pooled_cluster(make_mariadb_topology, None)
+    master, sessions = await harness.poll(harness.master), harness.environment().sessions
+    sessions.register_failed_master(master)
+    with pile_up_behind_a_leader(harness):
+        try:
+            session = await sessions.reconnect(master.key, or_admin_port=True)
+            with pytest.raises(LocksInUseError):
+                await sessions.on(master.key)
+            await fence(session, step="1")
+            assert harness.writable() == []
+            await (await sessions.on(master.key)).set_writable(step="2")
+            holder = harness.master.query("SELECT IS_USED_LOCK('orchestray:test') AS id")[0]["id"]
+            assert (harness.writable(), holder) == ([harness.master], session.thread_id)
+        finally:
+            await sessions.close()
+
+
+@pytest.mark.parametrize("term", [7, 8], ids=["same term", "newer term"])
+async def test_another_leader_in_a_full_pool_is_not_bypassed(make_mariadb_topology, term):
+    harness = pooled_cluster(make_mariadb_topology, None)
+    master, login = await harness.poll(harness.master), login_of(harness.topology)
+    with pile_up_behind_a_leader(harness, "other", term), pytest.raises(NewerTermError):
+        connection = await AdminPort.of(master).connect(login)
+        await FencedSession.on(connection, login, FakeLease(), timeout=2, lock_wait=0, is_admin_port=True)
 
 
 @pytest.mark.alone

@@ -29,6 +29,9 @@ class Session:
     def select_channel(self, _server: Instance) -> None:
         """Do nothing, because every simulated server has a single channel."""
 
+    async def require_leader_locks(self, *, timeout: float) -> None:
+        """Do nothing, because no simulated server has a thread pool."""
+
     def abort(self) -> None:
         self.closed = True
 
