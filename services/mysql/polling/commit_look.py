@@ -32,7 +32,9 @@ from services.mysql.clients.processes import (
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import Dialect
 from services.mysql.errors import UNCONVERTIBLE_TEXT, MySQLError, StatementError
+from services.mysql.polling.poll import PolledServer
 from services.mysql.protocol.column_values import flag, named_values
+from services.mysql.watching.heartbeat import AcknowledgementWatch
 
 _PAUSE_SECONDS = (4.0, 60.0)
 _FIRST_PAUSE_SECONDS, _SAMPLE_SECONDS, _LOCKED_SECONDS = 0.001, 0.1, 2.5
@@ -55,6 +57,7 @@ class CommitSampler:
         """Whether a thread of a replica has waited for disk space since its last successful poll."""
         self._has_queue = False  # whether other commits were queued behind one that waited for a replica
         self._watch = StuckCommitDetector()
+        self._acknowledgements = AcknowledgementWatch()
         self._last_position: BinlogCoordinates | None = None
         self._last_executed = ""
         self._not_before = 0.0
@@ -63,10 +66,13 @@ class CommitSampler:
     def is_stuck_for(self, seconds: float) -> bool:
         return self.found is not None and self.found.seconds >= seconds
 
-    def is_due(self, position: BinlogCoordinates | None, now: float, executed: str = "") -> bool:
+    def is_due(
+        self, position: BinlogCoordinates | None, now: float, executed: str = "", *, is_stalled: bool = False
+    ) -> bool:
         """Note a poll, and return whether a sample must follow. Only a writable master has a ``position``.
 
         MySQL keeps logging new commits while earlier ones wait, so its ``executed`` GTIDs decide, if any.
+        Neither shows the end of a wait while the acknowledgements have stalled.
         """
         has_moved = position is None or position != self._last_position
         has_committed = executed != self._last_executed if executed and position is not None else has_moved
@@ -74,19 +80,25 @@ class CommitSampler:
         if has_moved or has_committed:
             self._not_before = now
             self._backoff.reset()
+        has_committed = has_committed and not is_stalled
         if has_committed:
             self.found = None
         return not has_committed and now >= self._not_before
 
     async def after_poll(
-        self, connection: Connection, dialect: Dialect, polled: Instance, *, timeout: float, may_sample: bool
+        self, server: PolledServer, polled: Instance, *, timeout: float, may_sample: bool
     ) -> None:
-        """Forget a wait if the master has written since the previous poll. Otherwise take a due sample."""
+        """Forget a wait if the master has committed since the previous poll. Otherwise take a due sample."""
         now, self.is_disk_full = time.monotonic(), False
         executed = polled.executed_gtid_set if polled.gtid_mode == "ON" else ""
         position = polled.self_coordinates if is_writable_master(polled) else None
-        if self.is_due(position, now, executed) and may_sample:
-            await self.take_sample(connection, dialect, timeout=timeout)
+        is_stalled = (
+            position is not None
+            and polled.semi_sync_master_status
+            and not self._acknowledgements.has_progress(*server.commit_counters)
+        )
+        if self.is_due(position, now, executed, is_stalled=is_stalled) and may_sample:
+            await self.take_sample(server.connection, server.dialect, timeout=timeout)
             if self.found is None:
                 self._not_before = now + self._backoff.next()
 

@@ -53,7 +53,7 @@ from services.mysql.polling.progress_reader import ProgressReader, has_plain_pro
 from services.mysql.polling.worker_errors import WorkerErrors
 from services.mysql.protocol.column_values import flag, named_values
 from services.mysql.protocol.text_protocol import Result, query_packet
-from services.mysql.watching.heartbeat import Heartbeat
+from services.mysql.watching.heartbeat import Heartbeat, read_commit_counters
 from services.mysql.watching.quiet_watch import QuietCommand
 
 HELLO = "SELECT @@global.version AS version, @@global.performance_schema AS performance_schema"
@@ -181,6 +181,12 @@ class PolledServer:
     def is_everything_due(self, now: float) -> bool:
         """Return whether a poll at this monotonic time includes the infrequent queries."""
         return now - self.everything_polled_at >= RARE_SECONDS
+
+    @property
+    def commit_counters(self) -> tuple[int, int]:
+        """Return the last poll's numbers of sessions waiting for a replica, and of acknowledged commits."""
+        results = self._results.get(Topic.STATUS) if Topic.STATUS not in self._refusals else None
+        return read_commit_counters(results[0].rows if results else ())
 
     @property
     def last_reply(self) -> bytes:

@@ -38,6 +38,12 @@ def has_semi_sync_changed(known: Instance, results: Sequence[Sequence[Row]]) -> 
     return results[0][0] != _expected_settings(known) or clients not in (None, known.semi_sync_master_clients)
 
 
+def read_commit_counters(status: Sequence[Row]) -> tuple[int, int]:
+    """Return the numbers of waiting sessions and of acknowledged commits from rows of SHOW STATUS."""
+    waiting, acknowledged = (_get_counter(((), status), suffix) or 0 for suffix in _COMMIT_COUNTERS)
+    return waiting, acknowledged
+
+
 class AcknowledgementWatch:
     """Requests polls during the first few heartbeats in which commits wait and none is acknowledged."""
 

@@ -209,8 +209,7 @@ class ServerChecks:
         elapsed = self.contact_at - began
         if self.server is not None:
             await self._commits.after_poll(
-                self.server.connection,
-                self.server.dialect,
+                self.server,
                 instance,
                 timeout=self._policy.connect_timeout,
                 may_sample=not self._hooks.is_in_burst(),

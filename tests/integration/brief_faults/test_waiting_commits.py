@@ -283,6 +283,26 @@ def test_a_wait_is_noticed_although_mysql_keeps_logging_new_commits(mysqld):
         assert_resumes(cluster, master, "500")
 
 
+def test_a_mysql_master_without_gtids_that_keeps_logging_is_not_replaced_after_a_shutdown(mysqld):
+    """Each new commit moves its position, although none is confirmed until the shutdown."""
+    with firewalled_cluster(mysqld, max_connections="500") as cluster:
+        master, *replicas = cluster.servers
+        cluster.synchronise()
+        for replica in replicas:
+            by_position = "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0"
+            replica.execute(*map(replica.flavour.to_dialect, ("STOP REPLICA", by_position, "START REPLICA")))
+        for mode in ("ON_PERMISSIVE", "OFF_PERMISSIVE", "OFF"):
+            for server in cluster.servers:
+                server.execute(f"SET GLOBAL gtid_mode = {mode}")
+        cluster.start_node().wait_settled()
+        cluster.write(count=3, timeout=0.1)
+        with cut_off(master, "drop"):
+            cluster.node.wait_for_log("is retried every few seconds", 3)
+            master.stop()
+            cluster.node.wait_for_log("may have confirmed commits that no replica has")
+        assert [replica.variable("read_only") for replica in replicas] == ["1", "1"]
+
+
 def test_a_stop_that_overlaps_with_the_policys_own_is_not_undone(mysqld):
     with firewalled_cluster(mysqld, 1) as cluster:
         master, replica = cluster.servers

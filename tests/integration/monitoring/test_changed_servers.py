@@ -17,6 +17,7 @@ from services.model.commit_wait import is_waiting_for_ack
 from services.model.instance import Instance, Observation
 from services.model.keys import InstanceKey
 from services.mysql.connection import Login
+from services.mysql.dialect import dialect_for
 from services.mysql.watching.watcher import Watcher, WatchPolicy
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology
@@ -213,28 +214,40 @@ async def test_enabled_semi_sync_is_reported_by_the_first_check_of_a_burst(
         await watcher.stop()
 
 
-async def test_a_check_of_a_burst_does_not_report_a_wait_that_has_ended(
-    make_each_topology: MakeTopology,
+@pytest.mark.parametrize("wait_point", ["AFTER_SYNC", "AFTER_COMMIT"])
+async def test_a_burst_reports_a_wait_until_it_has_ended(
+    make_each_topology: MakeTopology, wait_point: str
 ) -> None:
-    """A burst follows each reconnect of a replica, and the policy would try to release those commits."""
+    """A burst follows each reconnect of a replica. After the wait, a release of commits would be needless."""
     topology, seen = make_each_topology(replicas=1), list[Observation]()
     master, (replica,) = topology.master, topology.replicas
+    master.execute(master.flavour.to_dialect(f"SET GLOBAL rpl_semi_sync_source_wait_point = {wait_point}"))
     replica.execute(replica.flavour.to_dialect("STOP REPLICA IO_THREAD"))
-    waiting = asyncio.ensure_future(
-        asyncio.to_thread(master.execute, "CREATE DATABASE waited", timeout_seconds=60)
-    )
     watcher = Watcher(master.key, login_of(topology), POLICY, seen.append)
+
+    def write(statement: str) -> asyncio.Future[object]:
+        return asyncio.ensure_future(asyncio.to_thread(master.execute, statement, timeout_seconds=60))
+
+    async def check() -> Observation:
+        seen.clear()
+        watcher.check_now()
+        return await wait_until_async(lambda: next((one for one in seen if one.is_awaited), None))
+
+    waiting = [write("CREATE DATABASE first")]
     watcher.start()
     try:
         await wait_until_async(lambda: seen and is_waiting_for_ack(seen[-1].commit_wait))
-        with mock.patch("services.mysql.watching.watcher.BURST_SECONDS", (0.0, 600.0, 600.0, 600.0)):
+        with mock.patch("services.mysql.watching.watcher.BURST_SECONDS", (0.0, *[600.0] * 9)):
             watcher.check_now(burst=True)
+            if wait_point == "AFTER_COMMIT":  # MariaDB would otherwise lock its binary log
+                logged = master.query(status := dialect_for(master.variable("version")).binary_log_status)
+                waiting.append(write("CREATE DATABASE second"))
+                await wait_until_async(lambda: master.query(status) != logged)
+            assert is_waiting_for_ack((await check()).commit_wait)
             await asyncio.to_thread(replica.execute, replica.flavour.to_dialect("START REPLICA IO_THREAD"))
-            await waiting
-            await asyncio.to_thread(master.execute, "DROP DATABASE waited")
-            seen.clear()
-            watcher.check_now()
-            polled = await wait_until_async(lambda: next((one for one in seen if one.is_awaited), None))
+            await asyncio.gather(*waiting)
+            await write("DROP DATABASE first")
+            polled = await check()
     finally:
         await watcher.stop()
     assert polled.instance is not None and polled.commit_wait is None
