@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from contextlib import suppress
 
 from services.changes.environment import Environment
 from services.changes.failover.witness_receiver import reconnect, watch
@@ -29,6 +30,7 @@ from services.model.instance import Instance, ThreadState
 from services.model.quoted_statements import without_passwords
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Row
+from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -144,19 +146,38 @@ async def _count_foreign_stops(replica: FencedSession) -> int:
 
 
 async def _kill_old_dump_threads(step: Step, env: Environment, master: FencedSession) -> None:
-    """MariaDB sends a replica nothing until its old dump thread has exited, which otherwise waits for TCP."""
+    """MariaDB sends a replica nothing until its old dump thread has exited, which otherwise waits for TCP.
+
+    Meanwhile it admits no connection. That lasts forever if the old thread has nothing left to send.
+    """
     source = env.state.before[step.source]
     if not has_lossless_settings(source):  # losing its last client might turn semi-sync off
         return
     peers = [peer for peer in env.state.before.values() if peer.master_key == step.source]
-    gone = [peer for peer in peers if peer.key == step.instance or peer.receiver_state is ThreadState.OTHER]
+    gone = [peer for peer in peers if await _is_disconnected(peer, env.state.before[step.instance], env)]
     others = _addresses(peer for peer in peers if peer not in gone)
     waited = source.commit_wait.seconds if source.commit_wait is not None else 0
-    # A newer thread has connected since the fault.
-    old = [process for process in await master.processes() if process.seconds > waited + OBSERVE_SECONDS]
+    own = _addresses(gone) - _addresses(peer for peer in peers if peer.key != step.instance)
+    # A newer thread may be that of another replica, which has connected since the fault.
+    old = [
+        process
+        for process in await master.processes()
+        if process.seconds > waited + OBSERVE_SECONDS or process.origin.strip("[]") in own
+    ]
     await kill_threads(
         master, find_dump_threads(old, gone, _addresses(gone) - others, others), str(step.number)
     )
+
+
+async def _is_disconnected(peer: Instance, stopped: Instance, env: Environment) -> bool:
+    """A peer at the address of ``stopped`` is read again, as an outdated poll would spare both threads."""
+    if peer.key == stopped.key or peer.receiver_state is ThreadState.OTHER:
+        return True
+    if peer.is_last_check_valid and _addresses([peer]) & _addresses([stopped]):
+        with suppress(MySQLError):
+            channel = await channel_of(await env.sessions.on(peer.key))
+            return channel is not None and channel["Replica_IO_Running"] in ("No", "Connecting")
+    return False
 
 
 def _addresses(replicas: Iterable[Instance]) -> set[str]:
