@@ -150,6 +150,7 @@ class StepKind(StrEnum):
     AWAIT_REPLICAS = "await-replicas", AwaitOptions, _REPLICATION, Undo.NOTHING
     CONFIRM_BLOCKED = "confirm-blocked", BlockedOptions, _REPLICATION, Undo.NOTHING
     RECONNECT_RECEIVER = "reconnect-receiver", NoOptions, _REPLICATION, Undo.NOTHING
+    RELEASE_IF_SILENT = "release-if-silent", NoOptions, _REPLICATION, Undo.NOTHING
     WIDEN_THREAD_POOL = "widen-thread-pool", NoOptions, (Ability.KILL,), Undo.NOTHING
     RESTORE_LIMITS = "restore-limits", NoOptions, (Ability.KILL,), Undo.NOTHING
     CLEAR_HOST_CACHE = "clear-host-cache", NoOptions, (Ability.RELOAD,), Undo.NOTHING

@@ -15,6 +15,7 @@ import time
 from dataclasses import replace
 
 from services.changes.environment import Environment
+from services.changes.failover.witness_receiver import watch
 from services.changes.journal.recovery_record import remark
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
@@ -22,6 +23,7 @@ from services.changes.steps.ahead_of_log import reconnect_if_ahead
 from services.changes.steps.channel_changes import resume_gtid, use_position
 from services.changes.steps.connection_room import are_commits_stuck, leave_reserved_connection
 from services.changes.steps.pointing import wait_receiving
+from services.changes.steps.receiver_traffic import is_silent
 from services.changes.steps.reconnects import expecting_reconnect
 from services.changes.steps.relay_logs import channel_of
 from services.model.coordinates import BinlogCoordinates
@@ -62,6 +64,20 @@ async def release_writes(step: Step, env: Environment) -> None:
             raise StepFailedError(step, "it is full, and max_connections cannot be raised any further")
         what = "QUERY CACHE" if master.dialect.mariadb else "OPTIMIZER_COSTS"
         await master.act(f"FLUSH {what}", step=str(step.number))
+
+
+@implements(StepKind.RELEASE_IF_SILENT)
+async def release_if_silent(step: Step, env: Environment) -> None:
+    """Release the commits of ``step.source`` if the replica is connected, but gets nothing to acknowledge."""
+    if step.number not in env.state.decided:
+        if not await are_commits_stuck(await env.sessions.on(step.source)):
+            return
+        replica = await env.sessions.on(step.instance)
+        await watch(replica, _DUMP_START_SECONDS, was_restarted=False)
+        if not await is_silent(replica):
+            return
+    on_master = replace(step, instance=step.source, source=step.instance)
+    await release_writes(on_master, replace(env, is_managed=True))  # like the policy, it may make room
 
 
 @implements(StepKind.ACKNOWLEDGE_RECEIVED)

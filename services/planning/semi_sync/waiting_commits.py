@@ -112,6 +112,10 @@ def reconnect_steps(
             for peer in replicas
         ]
     )
+    # MySQL takes the transactions that a replica skips as acknowledged. The policy has its own plan for this.
+    for peer in replicas if master.is_mariadb and not is_automatic else ():
+        what = "release the commits if they still wait, although it has received them"
+        steps.add_stage([step(peer, StepKind.RELEASE_IF_SILENT, what, source=master.key, required=False)])
     return tuple(steps.made)
 
 

@@ -207,6 +207,29 @@ def test_the_printed_command_does_the_same_without_a_policy(server_binary):
         assert_resumes(cluster, master)
 
 
+@pytest.mark.parametrize(("policy", "count"), [("lossless", 1), ("lossless", 2), ("unmanaged", 2)])
+def test_commits_resume_although_the_replicas_have_received_them_all(server_binary, policy, count):
+    """Only their acknowledgements were lost, so a reconnect brings them no event to acknowledge."""
+    with firewalled_cluster(server_binary, count) as cluster:
+        master, *replicas = cluster.servers
+        start_crowd(cluster)
+        cluster.reload(DurabilityPolicy=policy)
+        time.sleep(3 * (count > 1))  # replicas at one address have their young dump threads spared
+        for replica in replicas:
+            replica.pause()
+        time.sleep(0.3)  # the waiting commits reach their sockets
+        with cut_off(master):
+            for replica in replicas:
+                replica.resume()
+            cluster.until(lambda: is_full(master, cluster))
+            cluster.until(lambda: all(channel(peer)["Last_IO_Errno"] == 2003 for peer in replicas))
+        if policy == "unmanaged":
+            cluster.until(lambda: "reconnect-replicas" in show(cluster))
+            run_command(cluster, "reconnect-replicas", "-i", master.key)
+        assert_resumes(cluster, master)
+        assert all(channel(peer).get("Using_Gtid") != "No" for peer in replicas)
+
+
 def test_stopped_threads_refused_passwords_and_pauses_are_left_alone(server_binary):
     with firewalled_cluster(server_binary) as cluster:
         master, stopped, refused = cluster.servers
