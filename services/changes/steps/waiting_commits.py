@@ -26,6 +26,8 @@ from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.receiver_traffic import is_silent
 from services.changes.steps.reconnects import expecting_reconnect
 from services.changes.steps.relay_logs import channel_of
+from services.model.advice import Command
+from services.model.commit_wait import WaitCause
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import NO_KEY
 from services.mysql.errors import StatementError
@@ -59,16 +61,35 @@ async def release_writes(step: Step, env: Environment) -> None:
         finally:
             await resume_gtid(on_replica, env)
         await _wait_reconnected(on_replica, env)
-    else:
+    elif not master.dialect.mariadb or await _await_unlocked_log(step, env, master):
         if not await leave_reserved_connection(step, env, master):  # the statement waits for a replica too
             raise StepFailedError(step, "it is full, and max_connections cannot be raised any further")
         what = "QUERY CACHE" if master.dialect.mariadb else "OPTIMIZER_COSTS"
         await master.act(f"FLUSH {what}", step=str(step.number))
 
 
+async def _await_unlocked_log(step: Step, env: Environment, master: FencedSession) -> bool:
+    """Return whether commits still wait once none holds MariaDB's log. Raise if one keeps holding it.
+
+    A statement that queued for the log would survive a KILL, and keep the leader's locks from every command.
+    """
+    deadline = time.monotonic() + _DUMP_START_SECONDS
+    while await are_commits_stuck(master):
+        if all(process.commit_wait is not WaitCause.SERVER for process in await master.processes()):
+            return True
+        if time.monotonic() > deadline:
+            off, on = (Command(f"{verb}-semi-sync-master", master.key) for verb in ("disable", "enable"))
+            raise StepFailedError(
+                step,
+                "commits still wait, they lock its binary log, and no replica has released them by position; "
+                f"to confirm them without an acknowledgement, run {off}, and then {on}",
+            )
+    return False
+
+
 @implements(StepKind.RELEASE_IF_SILENT)
 async def release_if_silent(step: Step, env: Environment) -> None:
-    """Release the commits of ``step.source`` if the replica is connected, but gets nothing to acknowledge."""
+    """Release the commits of ``step.source`` if the replica is connected but gets nothing to acknowledge."""
     if step.number not in env.state.decided:
         if not await are_commits_stuck(await env.sessions.on(step.source)):
             return

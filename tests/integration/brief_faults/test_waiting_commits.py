@@ -207,6 +207,18 @@ def test_the_printed_command_does_the_same_without_a_policy(server_binary):
         assert_resumes(cluster, master)
 
 
+def lose_acknowledgements(cluster):
+    master, *replicas = cluster.servers
+    for replica in replicas:
+        replica.pause()
+    time.sleep(0.3)  # the waiting commits reach their sockets
+    with cut_off(master):
+        for replica in replicas:
+            replica.resume()
+        cluster.until(lambda: is_full(master, cluster))
+        cluster.until(lambda: all(channel(peer)["Last_IO_Errno"] == 2003 for peer in replicas))
+
+
 @pytest.mark.parametrize(("policy", "count"), [("lossless", 1), ("lossless", 2), ("unmanaged", 2)])
 def test_commits_resume_although_the_replicas_have_received_them_all(server_binary, policy, count):
     """Only their acknowledgements were lost, so a reconnect brings them no event to acknowledge."""
@@ -215,19 +227,29 @@ def test_commits_resume_although_the_replicas_have_received_them_all(server_bina
         start_crowd(cluster)
         cluster.reload(DurabilityPolicy=policy)
         time.sleep(3 * (count > 1))  # replicas at one address have their young dump threads spared
-        for replica in replicas:
-            replica.pause()
-        time.sleep(0.3)  # the waiting commits reach their sockets
-        with cut_off(master):
-            for replica in replicas:
-                replica.resume()
-            cluster.until(lambda: is_full(master, cluster))
-            cluster.until(lambda: all(channel(peer)["Last_IO_Errno"] == 2003 for peer in replicas))
+        lose_acknowledgements(cluster)
         if policy == "unmanaged":
             cluster.until(lambda: "reconnect-replicas" in show(cluster))
             run_command(cluster, "reconnect-replicas", "-i", master.key)
         assert_resumes(cluster, master)
         assert all(channel(peer).get("Using_Gtid") != "No" for peer in replicas)
+
+
+@pytest.mark.parametrize("policy", ["lossless", "unmanaged"])
+def test_a_release_that_is_impossible_names_a_way_out_and_leaves_it_open(mariadbd, policy):
+    """A statement that queued for the binary log would keep the leader's locks from every later command."""
+    with firewalled_cluster(mariadbd, 1) as cluster:
+        master, replica = cluster.servers
+        replica.execute("STOP SLAVE", "CHANGE MASTER TO MASTER_USE_GTID = current_pos", "START SLAVE")
+        start_crowd(cluster)
+        cluster.reload(DurabilityPolicy=policy)
+        lose_acknowledgements(cluster)
+        if policy == "unmanaged":
+            cluster.until(lambda: "reconnect-replicas" in show(cluster))
+            assert cluster.client("reconnect-replicas", "-i", master.key).returncode
+        cluster.node.wait_for_log("they lock its binary log")
+        run_command(cluster, "disable-semi-sync-master", "-i", master.key)
+        assert_resumes(cluster, master)
 
 
 def test_stopped_threads_refused_passwords_and_pauses_are_left_alone(server_binary):
