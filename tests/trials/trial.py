@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import threading
 import time
@@ -32,6 +33,7 @@ _LAG_SECONDS = 2  # lagging replicas stay blocked for this long after the fault
 _PATIENCE_SECONDS = 4  # before the operator acts on a refusal: the node may still fail over
 _CLEAN_UP_SECONDS = 90  # MySQL takes 60 s to stop an applier in an incomplete transaction
 _CONVERGE_SECONDS = 20
+_LOCK_ADVICE = re.compile(r"<(?P<server>\w+)> can block writes too: run `(?P<kill>KILL \d+)`")
 _MAX_COMMANDS = 3  # make a replica eligible, accept a loss, commit without acknowledgements
 
 
@@ -122,7 +124,14 @@ class Trial:
                 return
             self._note(command)
             evidence.commands.append(Command(self._now(), command, self._console.run(command)))
+            self._kill_if_advised(evidence)
             self._await_commit(evidence)
+
+    def _kill_if_advised(self, evidence: Evidence) -> None:
+        """Kill the first client that the last command has named as the holder of a lock on the successor."""
+        if advice := _LOCK_ADVICE.search(self._console.with_names(evidence.commands[-1].output)):
+            self._note(advice[0])
+            self._cluster[advice["server"]].execute(advice["kill"])
 
     def _is_advised_to_end_offline_mode(self, evidence: Evidence) -> bool:
         closed = self._scenario.closed

@@ -31,6 +31,7 @@ class BlockedAppliers:
         self._tried_at: dict[int, float] = {}
         self._killed: dict[int, set[int]] = {}
         self._unblocked: set[int] = set()
+        self._spared: dict[InstanceKey, Blockers] = {}
 
     def is_due(self, step: Step, session: FencedSession, seconds: float) -> bool:
         """Note that the step has been blocked for ``seconds``, and return whether to act on that now."""
@@ -56,6 +57,7 @@ class BlockedAppliers:
         killed, label, holders = self._killed.setdefault(step.number, set()), str(step.number), []
         with suppress(StatementError):  # without the evidence, the refusal names the suspects
             holders = await proved_blockers(session, seconds, step=label)
+            self._spared[step.instance] = Blockers() if holders else await find_blockers(session)
         for holder in (holder for holder in holders if holder.id not in killed):
             killed.add(holder.id)
             what = f"{name_holders([holder])} on {step.instance}, which blocked its SQL thread"
@@ -68,6 +70,15 @@ class BlockedAppliers:
                 self._unblocked.add(step.number)
                 self._env.state.side_effects.append(f"killed {what}")
                 await self._env.journal.note(f"killed {what}")
+
+    def lock_warning(self, successor: InstanceKey) -> str:
+        """Return a warning for a successor that never applied its relay log, if a client's lock was why."""
+        blockers = self._spared.get(successor, Blockers())
+        fix = f"run {blockers.kills} there" if blockers.kills else "release it"
+        return (
+            blockers.text
+            and f"the lock that blocked the SQL thread of {successor} can block writes too: {fix}"
+        )
 
     async def explain(self, refusal: Refusal, stalled: Iterable[InstanceKey]) -> Refusal:
         """Name the sessions that block these replicas, and make their KILL the first remedy."""

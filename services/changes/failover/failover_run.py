@@ -380,8 +380,11 @@ class DeadMasterRecovery(Supervisor):
             f"{key} was not fenced: {why}" if key == self._failed else f"{key}: {why}"
             for key, why in failures.items()
         )
+        is_undrained = plan.successor in self._policy.undrainable
+        lock = self._blocked.lock_warning(plan.successor) if is_undrained else ""
+        hang = await self._why_commits_hang(plan, outcome, able | joined)
         return replace(
-            _with_warning(outcome, await self._why_commits_hang(plan, outcome, able | joined)),
+            _with_warning(outcome, "; ".join(filter(None, (lock, hang)))),
             errors=(*errors, *outcome.errors),
             abandoned=plan.abandoned,
             consequences=(*plan.consequences, *outcome.consequences),

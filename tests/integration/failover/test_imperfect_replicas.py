@@ -248,6 +248,7 @@ async def test_force_promotes_a_replica_that_cannot_apply_its_relay_log(make_wor
         assert "--accept-loss" in (await harness.recover()).refusal.way
         outcome = await harness.recover(FORCED)
     assert outcome.abandoned
+    assert "can block writes too: run `KILL " in outcome.warning
     harness.assert_sound(outcome, rows=(1,))
 
 
