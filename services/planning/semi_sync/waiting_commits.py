@@ -69,6 +69,11 @@ def due_reconnects(
     return reconnect_steps(master, () if _may_have_full_pool(master) else replicas, is_automatic=True)
 
 
+def is_widening_due(master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy) -> bool:
+    """Return whether the policy tries to end this master's silence by widening its thread pool."""
+    return _may_have_full_pool(master) and bool(due_reconnects(master, cluster, policy))
+
+
 def replicas_to_reconnect(
     master: Instance, cluster: Sequence[Instance], policy: DurabilityPolicy | None = None
 ) -> list[Instance]:

@@ -1,4 +1,4 @@
-"""Read-only checks for signs that a silent master is up: traffic on its replicas, or a reply."""
+"""Read-only checks for signs that a silent master is up: replica traffic, a reply or waiting commits."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ import asyncio
 import contextlib
 from typing import NamedTuple
 
+from services.changes.steps.client_sessions import WAITING_COMMITS
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.mysql.polling.channels_from_rows import default_channel
+from services.mysql.protocol.admin_port import AdminPort
 
 _TIMEOUT_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
@@ -81,3 +83,13 @@ async def is_responding(master: InstanceKey, login: Login, *, timeout: float) ->
         return error.outcome.has_replied
     connection.abort()
     return True
+
+
+async def has_waiting_commits(port: AdminPort, login: Login) -> bool:
+    """Return whether commits wait for a replica. That port admits few connections, so none is kept.
+
+    Raises MySQLError.
+    """
+    async with await port.connect(login) as connection:
+        (rows,) = await connection.query(WAITING_COMMITS, timeout=_TIMEOUT_SECONDS)
+    return any(int(row["Value"]) for row in rows)

@@ -7,6 +7,8 @@ the deadline, so that a short stall causes as few changes as possible and a fail
 - Witnesses are restarted so that their connections time out just before the deadline, ready to be re-pointed.
 - Near the deadline, this node connects to the master repeatedly, as a lost SYN is resent only after a second.
   It also tries the master's admin port. A response there is no sign of life, but allows fencing.
+- Commits that wait for a replica can fill a thread pool. If the admin port shows such commits, they extend
+  the deadline for a limited time, in which the durability policy widens the pool.
 """
 
 from __future__ import annotations
@@ -30,11 +32,13 @@ from services.host.times import utc_now
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
-from services.mysql.errors import ConnectError
+from services.mysql.errors import ConnectError, MySQLError
 from services.mysql.protocol.admin_port import AdminPort
 from services.planning.failover.witness import Witness, choose_witnesses
+from services.planning.semi_sync.waiting_commits import is_widening_due
+from services.policies.analysis import durability_policy
 from services.policies.polling import login
-from services.recovery.silent_master.signs_of_life import TrafficMonitor, is_responding
+from services.recovery.silent_master.signs_of_life import TrafficMonitor, has_waiting_commits, is_responding
 from services.store.errors import StoreError
 from services.store.store import Store
 
@@ -50,8 +54,11 @@ _PAUSE_SECONDS = 5.0
 """The pause after a witness has connected, and the interval at which a verdict is reported again."""
 _RETRY_SECONDS = 1.5
 """The delay before an inconclusive test is repeated."""
+_ADMIN_RETRY_SECONDS = 0.5
 _STALE_SECONDS = 5.0
 """The watch ends after this long without an update. Topology reports an unresponsive master every second."""
+_WIDENING_SECONDS = 20.0
+"""If a master with waiting commits is silent for longer, widening its pool has failed, or does not help."""
 
 
 class SilenceObserver(Protocol):
@@ -147,6 +154,7 @@ class SilentMasterWatch:
                 await asyncio.sleep(_CRASH_SECONDS)
             self._not_before = time.monotonic() + self._unless_urgent(_READ_SECONDS + _TICK_SECONDS)
             self._tasks.start(self._connect_around_deadline())
+            self._tasks.start(self._read_waiting_commits())
             while not self.is_over and time.monotonic() - self._updated_at < _STALE_SECONDS:
                 await self._step()
                 left = self._deadline - time.monotonic()
@@ -197,6 +205,25 @@ class SilentMasterWatch:
                 if await traffic.has_advanced():
                     self._record_sign_of_life(f"{replica.key} is receiving data from it")
                 await asyncio.sleep(_READ_SECONDS)
+
+    async def _read_waiting_commits(self) -> None:
+        if (port := AdminPort.of(self.master)) is None:
+            return
+        end = time.monotonic() + _WIDENING_SECONDS
+        while time.monotonic() < end:
+            try:
+                if self._awaits_widening() and await has_waiting_commits(port, login(self._settings)):
+                    self._record_sign_of_life("its admin port shows commits that wait for a replica")
+            except MySQLError:
+                await asyncio.sleep(_ADMIN_RETRY_SECONDS)
+            await asyncio.sleep(_READ_SECONDS)
+
+    def _awaits_widening(self) -> bool:
+        view = self._view
+        if view.cluster.id in self._context.states.recovering():  # its fence needs the admin port
+            return False
+        master = view.instance(self.master.key) or self.master
+        return is_widening_due(master, view.with_strays, durability_policy(self._settings))
 
     async def _connect_around_deadline(self) -> None:
         """Connect only a few times, because aborted handshakes count towards ``max_connect_errors``."""

@@ -123,18 +123,20 @@ def use_thread_pool(cluster, max_threads):
     cluster.servers[0].execute("SET GLOBAL read_only = 0")
 
 
-@pytest.mark.parametrize("max_threads", ["65536", "12"])
-def test_replicas_get_into_a_thread_pool(mariadbd, max_threads):
+@pytest.mark.parametrize(("max_threads", "patience"), [("65536", 3), ("12", 3), ("12", 1)])
+def test_replicas_get_into_a_thread_pool(mariadbd, max_threads, patience):
+    """The full pool makes the master silent, for longer than the shortest patience."""
     with firewalled_cluster(mariadbd, 1) as cluster:
         master = cluster.servers[0]
         use_thread_pool(cluster, max_threads)
         limits = [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")]
-        start_crowd(cluster)
+        start_crowd(cluster, UnresponsiveMasterSeconds=patience)
         with cut_off(master):
             time.sleep(1)
             assert cluster.writers.are_blocked_for(12)
         assert_resumes(cluster, master)
         assert [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")] == limits
+        assert not cluster.node.api("audit-recovery")
 
 
 def test_a_pool_is_widened_although_a_session_in_it_keeps_the_leaders_lock(mariadbd):

@@ -20,6 +20,7 @@ from services.mysql.errors import ConnectError
 from services.mysql.protocol.admin_port import AdminPort
 from services.mysql.session import FencedSession, LocksInUseError, NewerTermError
 from services.planning.timing import Timing
+from services.recovery.silent_master import silence
 from tests.integration.api.check_command import check, minimal_settings
 from tests.support.changes.fakes import FakeLease
 from tests.support.changes.recovery_harness import RecoveryHarness, login_of
@@ -171,6 +172,29 @@ async def test_the_failover_goes_on_if_the_ordinary_port_stays_silent(
             assert "could not be fetched" in audit
             (error,) = await asyncio.gather(writing, return_exceptions=True)
             assert (error is None, "this loses at least 1 transaction" in audit) == (not semi_sync,) * 2
+
+
+async def test_waiting_commits_delay_the_failover_only_for_a_while(
+    make_mariadb_topology, tmp_path, monkeypatch
+):
+    """Here a proxy is silent, so a wider pool cannot help."""
+    monkeypatch.setattr(silence, "_WIDENING_SECONDS", 5.0)
+    harness = pooled_cluster(make_mariadb_topology, "lossless")
+    async with Proxy(harness.master.key) as network:
+        change = f"CHANGE MASTER TO MASTER_PORT = {network.key.port}"
+        for replica in harness.replicas:
+            await asyncio.to_thread(replica.execute, "STOP REPLICA", change, "START REPLICA")
+        async with live_node(
+            harness.topology, tmp_path, master=network.key, DurabilityPolicy="lossless"
+        ) as node:
+            await node.until(lambda: node.seen(network.key).cluster_record.member(network.key))
+            network.cut()
+            writing = asyncio.ensure_future(asyncio.to_thread(harness.write, 2))
+            await node.until(lambda: node.promoted_to and not node.coordinator.busy_clusters, 60)
+            recovery, audit = await audit_of(node)
+            assert node.messages_containing("commits that wait for a replica"), node.messages
+            assert harness.writable() == [harness.server(recovery.successor_key)], audit
+            assert await asyncio.gather(writing, return_exceptions=True) != [None]
 
 
 @asynccontextmanager
