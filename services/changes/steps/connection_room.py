@@ -26,10 +26,13 @@ _POLL_SECONDS = 0.05
 _COUNTERS = (WAITING_COMMITS, r"SHOW GLOBAL STATUS LIKE 'Rpl\_semi\_sync\_%\_yes\_tx'")
 _LIMITS = (
     "SHOW GLOBAL VARIABLES WHERE Variable_name IN "
-    "('max_connections', 'thread_pool_max_threads', 'thread_pool_stall_limit')"
+    "('max_connections', 'thread_pool_max_threads', 'thread_pool_stall_limit', 'thread_pool_oversubscribe')"
 )
 _STALL_MILLISECONDS = 10
 """A pool whose threads all wait adds one per ``thread_pool_stall_limit``. This is the lowest value."""
+_OVERSUBSCRIBE = 1000
+"""Waiting commits count as active threads. With more of those than ``thread_pool_oversubscribe``, a group
+serves one request per stall limit, too few for a crowd that keeps reconnecting. Any version allows 1000."""
 
 
 async def commit_counters(master: FencedSession) -> tuple[int, int]:
@@ -98,6 +101,8 @@ async def widen_thread_pool(step: Step, env: Environment) -> None:
         limits["thread_pool_max_threads"] = threads
     if values["thread_pool_stall_limit"] > _STALL_MILLISECONDS:
         limits["thread_pool_stall_limit"] = _STALL_MILLISECONDS
+    if values["thread_pool_oversubscribe"] < _OVERSUBSCRIBE:
+        limits["thread_pool_oversubscribe"] = _OVERSUBSCRIBE
     if limits:
         await _change_limits(step, env, master, values, limits)
 

@@ -123,20 +123,39 @@ def use_thread_pool(cluster, max_threads):
     cluster.servers[0].execute("SET GLOBAL read_only = 0")
 
 
+def pool_limits(master):
+    return [
+        master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit", "oversubscribe")
+    ]
+
+
 @pytest.mark.parametrize(("max_threads", "patience"), [("65536", 3), ("12", 3), ("12", 1)])
 def test_replicas_get_into_a_thread_pool(mariadbd, max_threads, patience):
     """The full pool makes the master silent, for longer than the shortest patience."""
     with firewalled_cluster(mariadbd, 1) as cluster:
         master = cluster.servers[0]
         use_thread_pool(cluster, max_threads)
-        limits = [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")]
+        limits = pool_limits(master)
         start_crowd(cluster, UnresponsiveMasterSeconds=patience)
         with cut_off(master):
             time.sleep(1)
             assert cluster.writers.are_blocked_for(12)
         assert_resumes(cluster, master)
-        assert [master.variable(f"thread_pool_{name}") for name in ("max_threads", "stall_limit")] == limits
+        assert pool_limits(master) == limits
         assert not cluster.node.api("audit-recovery")
+
+
+def test_replicas_get_into_a_thread_pool_past_a_crowd_that_keeps_reconnecting(mariadbd):
+    with firewalled_cluster(mariadbd, max_connections="500") as cluster:
+        use_thread_pool(cluster, "65536")
+        master = cluster.start_node().wait_settled()
+        limits = pool_limits(master)
+        cluster.write(count=100, pause=0.2, timeout=1)
+        with cut_off(master):
+            time.sleep(1)
+            assert cluster.writers.are_blocked_for(7)
+        assert_resumes(cluster, master, "500")
+        assert pool_limits(master) == limits
 
 
 def test_a_pool_is_widened_although_a_session_in_it_keeps_the_leaders_lock(mariadbd):
