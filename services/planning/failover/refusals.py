@@ -236,7 +236,8 @@ def refused_loss_advice(frozen: FrozenCluster, risk: Cause | None) -> str:
         is_discarded = volatile[0].restart_discards_relay_log
         why = "a restart discards the relay log" if is_discarded else "sync_relay_log is not 1"
         names = name_list([peer.key for peer in volatile])
-        is_cut_off = any(peer.last_check_outcome is not CheckOutcome.REFUSED for peer in volatile)
+        exited = (CheckOutcome.LOST, CheckOutcome.REFUSED)  # a killed server shows one, and then the other
+        is_cut_off = any(peer.last_check_outcome not in exited for peer in volatile)
         reconnect = f"repair the network if {names} is still running, " if is_cut_off else ""
         futile = f"starting {names} cannot prove that nothing is lost, because {why}"
         return accept_loss_advice(key, f"{futile}; {reconnect}start the master {key}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from services.model.instance import ThreadState
+from services.model.instance import CheckOutcome, ThreadState
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_promotion
 from services.planning.failover.rehearsal import rehearse
@@ -57,6 +57,18 @@ def test_an_upgraded_replica_that_is_ahead_is_promoted_only_to_save_acknowledged
     assert (plan.successor, set(plan.left_out)) == (key("b"), {key("a")})
     plan = plan_of(failed, acknowledging("a", "m:1-6"), *older)
     assert (plan.successor, set(plan.left_out)) == (key("a"), {key("b"), key("c")})
+
+
+def test_the_refusal_for_a_killed_replica_stays_the_same_from_its_first_failed_check():
+    """The check that the kill interrupts loses its connection. A new refusal would start another attempt."""
+
+    def refusal(outcome):
+        gone = acknowledging("a", relay_log_recovery=True, last_check_outcome=outcome)
+        return str(refusal_of(master(**LOSSLESS), acknowledging("b"), gone=[gone]))
+
+    assert refusal(CheckOutcome.LOST) == refusal(CheckOutcome.REFUSED)
+    assert "repair the network" not in refusal(CheckOutcome.REFUSED)
+    assert "repair the network" in refusal(CheckOutcome.UNREACHABLE)
 
 
 def test_a_downtimed_replica_is_the_last_choice():
