@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from tests.support.changes.dba_actions import run_command
-from tests.support.changes.healing import self_healing_cluster
+from tests.support.changes.healing import Writers, self_healing_cluster
 from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
@@ -92,19 +92,22 @@ def test_a_clone_starts_read_only_and_keeps_the_persisted_settings(mysqld, own):
         cluster.assert_no_data_loss()
 
 
-def test_a_copy_that_has_taken_writes_is_fenced_and_reported(mariadbd):
+def test_a_copy_that_has_taken_writes_is_fenced_and_reported(mariadbd, request):
     with self_healing_cluster(mariadbd, 1) as cluster:
-        replica = cluster.servers[1]
+        (master, replica), account = cluster.servers, cluster.topology.accounts.application
         boot_writable(replica)
         cluster.supervise(replica)
         cluster.start_node(**AS_FOUND).await_record(*cluster.servers)
         (hook,) = cluster.settings()["RebuildProcesses"]
-        cluster.reload(RebuildProcesses=[f"{hook} && sleep 2"])
-        cluster.write_everywhere()
+        # The write follows the script, which fails if one arrives while it sets the GTID position.
+        client = f"mariadb --no-defaults -S {replica.socket_path} -u {account.user} -p{account.password}"
+        cluster.reload(RebuildProcesses=[f"{hook} && {client} -e 'INSERT INTO app.written VALUES (-1, 0)'"])
+        request.addfinalizer(Writers([master], account, 1, pause=0.15, timeout=8).stop)
         failure = cluster.client("rebuild", "-i", replica.key, "--confirm", "--wait")
         assert failure.returncode
         assert "add read_only = ON to its option file" in failure.stdout + failure.stderr
         assert replica.variable("read_only") == "1"
+        assert replica.query("SELECT 1 FROM app.written WHERE port = 0")
         await_text(cluster, f"the rebuild of {replica.key} is not complete")
 
 
