@@ -154,7 +154,7 @@ class ProxySQLKeeper:
                 await asyncio.sleep(10 * _DRAIN_POLL_SECONDS)
         return False
 
-    async def _reconcile(self) -> list[str]:
+    async def _reconcile(self, *, is_repeated: bool = False) -> list[str]:
         monitored = await self._admin.monitored_hostgroups()
         current = await self._admin.configured(monitored)
         claims = {_effective_pair(groups, monitored): claiming for groups, claiming in self._claims().items()}
@@ -172,18 +172,22 @@ class ProxySQLKeeper:
         wanted = await self._plan_rows([row for row in current if not is_draining(row)], names, owners)
         wanted = await self._with_draining(current, wanted, owners)
         problems += _offline_masters(wanted, names, owners)
-        if _changed_groups(current, wanted):
+        if is_repeated or _changed_groups(current, wanted):  # the first plan is still in the memory table
             # Rewrite all managed hostgroups, because loading also activates leftovers of interrupted changes.
             ours = {hg for groups in owners for hg in (groups.writer, groups.reader) if hg is not None}
             # ProxySQL's monitor changes only the runtime, and loading must not revert its changes.
             await self._admin.prepare(wanted, ours | monitored.tables.keys())
             try:
+                is_outdated = not is_repeated and await self._has_new_writer(current, monitored)
                 if not self._context.is_leader():
                     return problems
-                self._is_saved = False
-                await self._admin.load()
+                if not is_outdated:
+                    self._is_saved = False
+                    await self._admin.load()
             finally:
                 await self._admin.reset_spare_writers(wanted)
+            if is_outdated:
+                return await self._reconcile(is_repeated=True)
             if not _is_loaded(current, wanted, await self._admin.configured(monitored), monitored):
                 raise ProxySQLError("did not keep the loaded servers: is another program changing them?")
             self._report_writer_changes(current, wanted, owners)
@@ -192,6 +196,17 @@ class ProxySQLKeeper:
             await self._admin.save()
             self._is_saved = True
         return problems
+
+    async def _has_new_writer(self, before: Rows, monitored: MonitoredHostgroups) -> bool:
+        """Return whether the monitor has added a writer since, whose transactions a load would abort."""
+        if not monitored.pairs:
+            return False
+        known = {(row.hostgroup, row.key) for row in before}
+        return any(
+            row.hostgroup in monitored.pairs and (row.hostgroup, row.key) not in known
+            for row in await self._admin.servers()
+            if row.status != OFFLINE_HARD
+        )
 
     async def _with_draining(self, current: Rows, wanted: Rows, owned: Iterable[Hostgroups]) -> Rows:
         in_use = await self._admin.rows_in_use() if any(map(is_draining, current)) else set()

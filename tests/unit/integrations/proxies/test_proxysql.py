@@ -299,6 +299,27 @@ async def test_an_observe_only_node_changes_no_proxy(proxy) -> None:
         assert await gets_no_writes(proxy)
 
 
+async def test_a_late_hold_keeps_the_successor_that_the_monitor_has_made_the_writer(
+    proxy, monkeypatch
+) -> None:
+    proxy.sql(f"INSERT INTO runtime_mysql_replication_hostgroups VALUES ({WRITERS}, {READERS})")
+    run = proxy.sql
+
+    def promote_during_the_change(statement: str) -> tuple[list[str], list[tuple]]:
+        if statement.startswith("REPLACE INTO mysql_servers"):
+            monkeypatch.setattr(proxy, "sql", run)
+            row = f"{WRITERS}, '{B.hostname}', {B.port}"
+            run(f"INSERT INTO runtime_mysql_servers (hostgroup_id, hostname, port) VALUES ({row})")
+        return run(statement)
+
+    async with running_leader(proxy, ORDERS) as leader:
+        assert await gets_no_writes(proxy)
+        monkeypatch.setattr(proxy, "sql", promote_during_the_change)
+        with leader.proxysql.kept_from_failed("c1"):
+            await until(lambda: proxy.servers()[A] == "OFFLINE_SOFT")
+            assert proxy.servers() == {A: "OFFLINE_SOFT", B: "ONLINE"}
+
+
 async def test_changes_by_the_proxysql_monitor_in_other_hostgroups_are_kept(proxy) -> None:
     proxy.fill(X, first=30)
     proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (30, 40)")
