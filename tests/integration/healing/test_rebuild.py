@@ -98,6 +98,15 @@ def test_no_automatic_rebuild_if_writes_may_be_lost_or_a_hook_vetoes_it(server_b
 
 
 @long
+def test_a_script_that_fails_after_the_backup_reports_its_own_error(mariadbd):
+    with self_healing_cluster(mariadbd, 1) as cluster:
+        cluster.start_node(DurabilityPolicy="unmanaged").await_record(*cluster.servers)
+        with (cluster.topology.folder / "site.sh").open("a") as site:
+            site.write("stop_server() { echo 'Unit mariadb.service not loaded' >&2; false; }\n")
+        assert "not loaded" in rebuild_refusal(cluster, cluster.servers[1], "--confirm", "--wait")
+
+
+@long
 def test_two_rebuilds_from_one_donor_take_turns(mysqld):
     with self_healing_cluster(mysqld, 3) as cluster:
         master, donor, *targets = cluster.servers
