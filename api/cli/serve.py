@@ -35,6 +35,7 @@ from api.cli.work_directory import keep_logs_in, work_directory
 from services.config import ConfigurationError, LoadedConfiguration, Settings, load, settings_for_demo
 from services.host.ports import NoFreePortError
 from services.host.processor_time import LoadAwareDeadline
+from services.host.signal_event import SignalEvent
 from services.sandbox.errors import SandboxError
 from services.sandbox.kinds import DEFAULT_KIND, KINDS, find_server_binary
 
@@ -102,8 +103,8 @@ class _Supervisor:
     def __init__(self, arguments: argparse.Namespace) -> None:
         self._manager = ServiceManager()
         self._arguments = arguments
-        self._stop = threading.Event()
-        self._hangup = threading.Event()
+        self._stop = SignalEvent()
+        self._hangup = SignalEvent()
         self._interruptible = False
         self._sandbox: Any = None
         self._head: RayHead | None = None
