@@ -17,13 +17,16 @@ from tests.support.waiting import wait_until
 _TWO_REPLICAS = TopologySpec(replicas=2, semi_sync="lossless")
 _QUIET_SECONDS = 12.0
 
+# Beside other tests, the Leader can stall until its sessions or its lease expire. It then repeats a recovery.
+pytestmark = pytest.mark.alone
+
 
 @pytest.mark.essential_cases("a few")
 @pytest.mark.parametrize(
     ("number", "limit_seconds"),
     [
         pytest.param(4, 10.0, id="a few", marks=pytest.mark.long),
-        pytest.param(20, 5.0, id="twenty", marks=[pytest.mark.long, pytest.mark.alone]),
+        pytest.param(20, 5.0, id="twenty", marks=pytest.mark.long),
     ],
 )
 def test_masters_that_die_together_are_all_replaced(
@@ -46,8 +49,9 @@ def test_masters_that_die_together_are_all_replaced(
 
         promise.wait_for(replaced, lambda: many.node.log_text)
         print(f"{number} masters replaced in {promise.elapsed:.2f} s")
-        masters = [topology.master.port for topology in dying]
-        wait_until(lambda: many.ended() == Counter(masters), 30, lambda: many.node.log_text)
+        once_each = Counter(topology.master.port for topology in dying)
+        assert many.started() == once_each, _recovery_lines(many)
+        wait_until(lambda: many.ended() == once_each, 30, lambda: _recovery_lines(many))
         assert all(len(writable) == 1 for writable in many.writable(dying))
 
 
@@ -92,6 +96,11 @@ def test_after_a_data_center_loss_each_cluster_is_recovered_or_reported_once(
         time.sleep(_QUIET_SECONDS)
         assert _reported_lines(many, noted, earlier) == before
         assert many.writable([elsewhere, in_doubt, other]) == [[elsewhere.replicas[1]], [], [other.master]]
+
+
+def _recovery_lines(many: ManyClusters) -> str:
+    kinds = ("recovery ", "blocked ", "leader ")
+    return "\n".join(line for line in many.node.log_text.splitlines() if line[9:].startswith(kinds))
 
 
 def _reported_lines(many: ManyClusters, noted: Path, earlier: int) -> Counter[str]:

@@ -47,11 +47,17 @@ class ManyClusters:
             for topology in topologies
         ]
 
+    def started(self) -> Counter[int]:
+        """Count the running and the finished recoveries by the port of the failed server."""
+        return self._count_ports("SELECT port FROM recoveries")
+
     def ended(self) -> Counter[int]:
         """Count the finished recoveries by the port of the failed server."""
-        ended = "SELECT port FROM recoveries WHERE ended_at <> ''"
+        return self._count_ports("SELECT port FROM recoveries WHERE ended_at <> ''")
+
+    def _count_ports(self, query: str) -> Counter[int]:
         with closing(sqlite3.connect(f"file:{self.node.database}?mode=ro", uri=True)) as store:
-            return Counter(port for (port,) in store.execute(ended))
+            return Counter(port for (port,) in store.execute(query))
 
 
 def _directory_of_servers(number: int) -> TemporaryDirectory[str]:
