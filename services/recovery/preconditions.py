@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from services.analysis import RecoveryKind, ReplicationAnalysis
 from services.analysis.no_recovery_reasons import NOT_READ
@@ -49,7 +49,7 @@ class _Backoff:
     pause: float = 0.0
     refused_view: object = None
     """The signature of the view on which a rule refused. The refusal stands while it is unchanged."""
-    refusal: str = ""
+    refusal: Refusal | None = None
     """The planner's refusal, also compared because the attempt changes the view by restarting IO threads."""
     why: Advice = _FAILED
 
@@ -193,19 +193,26 @@ class Preconditions:
         return backoff.why if self.must_wait(cluster_id) else None
 
     def _is_still_refused(self, backoff: _Backoff, view: ClusterView) -> bool:
-        seen = _signature(view)
-        if backoff.refused_view != seen and backoff.refusal and backoff.refusal == self._refusal_for(view):
-            backoff.refused_view = seen
-        return backoff.refused_view == seen
+        """Return whether the refusal stands. If only its advice has changed, update that."""
+        seen, before = _signature(view), backoff.refusal
+        if backoff.refused_view == seen:
+            return True
+        now = None if before is None else self._refusal_for(view)
+        if before is None or now is None or str(replace(now, way=before.way)) != str(before):
+            return False
+        backoff.refused_view, backoff.refusal, why = seen, now, backoff.why
+        if now.way != before.way:
+            backoff.why = Advice(why.cause, now.way, kind=why.kind, is_news=why.is_news)
+        return True
 
-    def _refusal_for(self, view: ClusterView) -> str:
-        """Return why no replica would be promoted according to the last polls, or "" if one would be."""
+    def _refusal_for(self, view: ClusterView) -> Refusal | None:
+        """Return why no replica would be promoted according to the last polls, or None if one would be."""
         master = view.instance(view.cluster.master_key)
         if master is None:
-            return ""
+            return None
         policy = promotion_policy(self._cluster_settings(view.cluster))
         planned = rehearse(view.cluster.id, master, view.replicas_of(master.key), policy, strays=view.strays)
-        return str(planned.decided) if isinstance(planned.decided, Refusal) else ""
+        return planned.decided if isinstance(planned.decided, Refusal) else None
 
     def seen(self, key: InstanceKey) -> None:
         """Record that this server currently has a recoverable failure."""

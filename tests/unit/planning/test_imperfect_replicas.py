@@ -60,7 +60,7 @@ def test_an_upgraded_replica_that_is_ahead_is_promoted_only_to_save_acknowledged
 
 
 def test_the_refusal_for_a_killed_replica_stays_the_same_from_its_first_failed_check():
-    """The check that the kill interrupts loses its connection. A new refusal would start another attempt."""
+    """The check that the kill interrupts loses its connection. That is no sign of a network fault."""
 
     def refusal(outcome):
         gone = acknowledging("a", relay_log_recovery=True, last_check_outcome=outcome)

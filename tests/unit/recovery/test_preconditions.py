@@ -11,12 +11,14 @@ from services.analysis.no_recovery_reasons import downtimed
 from services.changes.cluster_view import ClusterView
 from services.config import from_mapping
 from services.model.coordinates import BinlogCoordinates
+from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.topology.tree import LOST_IN_RECOVERY
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
 from tests.support.clock import FakeClock
+from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master
 from tests.unit.recovery.builders import MASTER, REPLICA, checks_with, view_of, why_not
 
 
@@ -254,6 +256,25 @@ def test_io_threads_restarted_by_a_refused_attempt_do_not_trigger_a_retry(clock:
         checks, view_of(promotion_rule="must_not", read_coordinates=restarted)
     )
     assert why_not(checks, view_of(read_coordinates=restarted)) == ""
+
+
+def test_a_refusal_whose_advice_changes_is_updated_and_not_retried(clock: FakeClock) -> None:
+    """A killed container resets its connections, and then its address stops responding."""
+
+    def view_with(outcome: CheckOutcome) -> ClusterView:
+        check = {"last_check_outcome": outcome, "is_last_check_valid": outcome is CheckOutcome.OK}
+        replicas = acknowledging("a", relay_log_recovery=True, **check), acknowledging("b")
+        dead = replace(master(**LOSSLESS), key=MASTER, replicas=(key("a"), key("b")))
+        return replace(view_of(), instances=(dead, *(replace(one, master_key=MASTER) for one in replicas)))
+
+    checks = checks_with()
+    checks.failed("c1")
+    checks.refused(view_with(CheckOutcome.LOST))
+    clock.now += 1000.0
+    why = why_not(checks, view_with(CheckOutcome.UNREACHABLE))
+    assert "nothing has changed" in why
+    assert "repair the network" in why
+    assert why_not(checks, view_with(CheckOutcome.OK)) == ""
 
 
 def test_the_downtime_of_a_lost_master_counts_in_its_fragment_only() -> None:
