@@ -110,7 +110,7 @@ def _belongs_to(row: ServerRow, groups: Hostgroups, names: Names, server: Instan
 
 def route_to_master(rows: Rows, groups: Hostgroups, names: Names, master: PublishedMaster) -> list[ServerRow]:
     """Return the rows with the master as the only writer. Old writers serve reads once they replicate."""
-    writers = [_release(row) for row in _rows_in(rows, groups.writer)]
+    writers = _released_writers(rows, groups, names, master.key)
     old_writers = [row for row in writers if row.status == ONLINE and names.get(row.key) != master.key]
     kept = [row for row in writers if row not in old_writers]
     readers = list(map(_with_reader_settings, _rows_in(rows, groups.reader)))
@@ -123,6 +123,24 @@ def route_to_master(rows: Rows, groups: Hostgroups, names: Names, master: Publis
         *(row for row in rows if row.hostgroup not in (groups.writer, groups.reader)),
         *(_remembering(row, _release(removed[row.key])) if row.key in removed else row for row in kept),
         *staying,
+    ]
+
+
+def _released_writers(rows: Rows, groups: Hostgroups, names: Names, master: InstanceKey) -> Rows:
+    """Return the writer rows. A successor that the monitor copied from the readers inherits from the old one.
+
+    Only a held writer is a model: any other may be a deposed master that the monitor has added again.
+    """
+    before = _rows_in(rows, groups.writer)
+    writers = [_release(row) for row in before]
+    held = [row for row in before if _HOLD_MARKER.search(row.comment) and names.get(row.key) != master]
+    if not groups.is_monitored or not held:
+        return writers
+    return [
+        _remembering(_writer_row(groups, master, row, model=[_release(held[0])]), row)
+        if names.get(row.key) == master and row.status == ONLINE
+        else row
+        for row in writers
     ]
 
 

@@ -178,7 +178,7 @@ class ProxySQLKeeper:
             # ProxySQL's monitor changes only the runtime, and loading must not revert its changes.
             await self._admin.prepare(wanted, ours | monitored.tables.keys())
             try:
-                is_outdated = not is_repeated and await self._has_new_writer(current, monitored)
+                is_outdated = not is_repeated and await self._has_new_writer((*current, *wanted), monitored)
                 if not self._context.is_leader():
                     return problems
                 if not is_outdated:
@@ -197,11 +197,11 @@ class ProxySQLKeeper:
             self._is_saved = True
         return problems
 
-    async def _has_new_writer(self, before: Rows, monitored: MonitoredHostgroups) -> bool:
-        """Return whether the monitor has added a writer since, whose transactions a load would abort."""
+    async def _has_new_writer(self, expected: Rows, monitored: MonitoredHostgroups) -> bool:
+        """Return whether the monitor has added another writer, whose transactions a load would abort."""
         if not monitored.pairs:
             return False
-        known = {(row.hostgroup, row.key) for row in before}
+        known = {(row.hostgroup, row.key) for row in expected}
         return any(
             row.hostgroup in monitored.pairs and (row.hostgroup, row.key) not in known
             for row in await self._admin.servers()

@@ -161,7 +161,7 @@ class ProxySQLStandIn:
                 found = (read_only or self._read_only)(key)
                 timeouts[key] = timeouts.get(key, 0) + 1 if found is None else 0
                 if found is not None or timeouts[key] >= 3:
-                    self._move(key, read_only=found is not False)
+                    self.follow_read_only(key, read_only=found is not False)
 
         self.sql(f"INSERT INTO runtime_mysql_replication_hostgroups VALUES ({WRITERS}, {READERS})")
         self._every(seconds, check)
@@ -221,7 +221,7 @@ class ProxySQLStandIn:
             return cursor.fetchone()[0] not in (0, "OFF")
         return None
 
-    def _move(self, key: InstanceKey, *, read_only: bool) -> None:
+    def follow_read_only(self, key: InstanceKey, *, read_only: bool) -> None:
         source, target = (WRITERS, READERS) if read_only else (READERS, WRITERS)
         server = f"hostname = '{key.hostname}' AND port = {key.port} AND hostgroup_id ="
         with self._changed:

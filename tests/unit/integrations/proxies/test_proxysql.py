@@ -320,6 +320,50 @@ async def test_a_late_hold_keeps_the_successor_that_the_monitor_has_made_the_wri
             assert proxy.servers() == {A: "OFFLINE_SOFT", B: "ONLINE"}
 
 
+def limit_the_readers_of_a_monitored_pair(proxy) -> None:
+    proxy.sql(f"INSERT INTO runtime_mysql_replication_hostgroups VALUES ({WRITERS}, {READERS})")
+    proxy.change(f"UPDATE mysql_servers SET max_connections = IIF(hostgroup_id = {WRITERS}, 2000, 50)")
+
+
+async def test_a_successor_that_the_monitor_adds_during_the_change_inherits_the_limits(
+    proxy, monkeypatch
+) -> None:
+    limit_the_readers_of_a_monitored_pair(proxy)
+    run = proxy.sql
+
+    def promote_during_the_change(statement: str) -> tuple[list[str], list[tuple]]:
+        if statement.startswith("REPLACE INTO mysql_servers"):
+            monkeypatch.setattr(proxy, "sql", run)
+            proxy.follow_read_only(B, read_only=False)
+        return run(statement)
+
+    monkeypatch.setattr(proxy, "sql", promote_during_the_change)
+    async with running_leader(proxy, ORDERS_ON_B):
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+        assert proxy.servers(column="max_connections") == {B: 2000}
+
+
+async def test_a_successor_that_the_monitor_adds_during_a_hold_inherits_the_limits(proxy) -> None:
+    limit_the_readers_of_a_monitored_pair(proxy)
+    async with running_leader(proxy, ORDERS) as leader:
+        assert await gets_no_writes(proxy)
+        with leader.proxysql.kept_from_failed("c1"):
+            await until(lambda: proxy.servers()[A] == "OFFLINE_SOFT")
+            proxy.follow_read_only(B, read_only=False)
+            leader.proxysql.promoted("c1", B)
+        await until(lambda: proxy.servers(layer="disk_") == {B: "ONLINE"})
+        assert proxy.servers(column="max_connections") == {B: 2000}
+        assert "[as a reader: max_connections=50]" in proxy.servers(column="comment")[B]
+
+
+async def test_a_master_keeps_its_limits_when_the_monitor_adds_a_second_writer(proxy) -> None:
+    limit_the_readers_of_a_monitored_pair(proxy)
+    proxy.follow_read_only(B, read_only=False)
+    async with running_leader(proxy, ORDERS):
+        await until(lambda: proxy.servers() == {A: "ONLINE"})
+        assert proxy.servers(column="max_connections") == {A: 2000}
+
+
 async def test_changes_by_the_proxysql_monitor_in_other_hostgroups_are_kept(proxy) -> None:
     proxy.fill(X, first=30)
     proxy.sql("INSERT INTO runtime_mysql_replication_hostgroups VALUES (30, 40)")
