@@ -97,13 +97,26 @@ def test_no_automatic_rebuild_if_writes_may_be_lost_or_a_hook_vetoes_it(server_b
         assert old.query("SELECT id FROM app.written")
 
 
+def _failing(command, error):
+    """Return a site's `remote`, on which a command fails once the copy has begun."""
+    fails = f"[ ! -d $datadir.rebuild ] || {{ echo {error} >&2; return 1; }}"
+    return f'remote() {{ case $2 in *{command}*) {fails};; esac; sh -c "$2"; }}'
+
+
 @long
-def test_a_script_that_fails_after_the_backup_reports_its_own_error(mariadbd):
+def test_a_failed_script_reports_its_own_error_and_not_the_backups_log(mariadbd):
+    faults = {
+        "not loaded": "stop_server() { echo 'Unit mariadb.service not loaded' >&2; false; }",
+        "No space left": _failing("'mbstream -x'", "No space left"),
+        "Too many connections": _failing("gtid_binlog_state", "Too many connections"),
+    }
     with self_healing_cluster(mariadbd, 1) as cluster:
         cluster.start_node(DurabilityPolicy="unmanaged").await_record(*cluster.servers)
-        with (cluster.topology.folder / "site.sh").open("a") as site:
-            site.write("stop_server() { echo 'Unit mariadb.service not loaded' >&2; false; }\n")
-        assert "not loaded" in rebuild_refusal(cluster, cluster.servers[1], "--confirm", "--wait")
+        site = cluster.topology.folder / "site.sh"
+        working = site.read_text()
+        for cause, fault in faults.items():
+            site.write_text(f"{working}rm -rf $datadir.rebuild\n{fault}\n")
+            assert cause in rebuild_refusal(cluster, cluster.servers[1], "--confirm", "--wait")
 
 
 @long
