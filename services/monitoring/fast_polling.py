@@ -1,13 +1,15 @@
-"""Selects the servers to poll every second, regardless of the poll interval, while a diagnosis is unclear."""
+"""Selects the servers to poll every second, while a diagnosis is unclear or commits wait for them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from heapq import nlargest
 from itertools import islice
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 
 from services.analysis import AnalysisCode, Emergency, RecoveryKind
+from services.model.commit_wait import is_waiting_for_ack
+from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 
@@ -16,6 +18,9 @@ _FAST_POLL_SECONDS = 60.0
 _FINDINGS_MAX = 25
 """Only this many of the newest findings get fast polls, so that a mass failure cannot overload the node."""
 _RETURNING_MAX = 10
+_AWAITED_MAX = 50
+_DOWN = (CheckOutcome.UNRESOLVED, CheckOutcome.REFUSED, CheckOutcome.UNREACHABLE, CheckOutcome.LOST)
+"""A hung server is left out: it counts abandoned connections as errors, and would block this host."""
 
 
 class FastPollSelector:
@@ -43,6 +48,7 @@ class FastPollSelector:
         return (
             inventory.semi_sync.servers_to_poll_early(now)
             | set(islice(_listed_but_down(inventory), _RETURNING_MAX))
+            | {replica.key for replica in nlargest(_AWAITED_MAX, _awaited(inventory), attrgetter("seen_at"))}
             | keys
             | {replica.key for key in keys for replica in topology.replicas_of(key)}
         )
@@ -63,3 +69,17 @@ def _listed_but_down(inventory: Inventory) -> Iterator[InstanceKey]:
             and any(row.server_id == replica.server_id for row in source.registered_replicas)
         ):
             yield replica.key
+
+
+def _awaited(inventory: Inventory) -> Iterator[Instance]:
+    """Yield the replicas that are down while their source's commits wait.
+
+    Their polls would back off, and a full source neither admits nor lists one that returns.
+    """
+    for replica in inventory.failing:
+        source = inventory.instances.get(replica.master_key)
+        if source is None or replica.last_check_outcome not in _DOWN:
+            continue
+        is_waiting = source.last_check_outcome is CheckOutcome.OK and is_waiting_for_ack(source.commit_wait)
+        if is_waiting or source.may_be_waiting_for_ack:
+            yield replica

@@ -51,10 +51,10 @@ LONGER_CASES = (
 )
 
 
-def _assert_writes_resume_on_both_flavours(case: BriefScenario, folder: Path) -> None:
+def _assert_writes_resume_on_both_flavours(case: BriefScenario, folder: Path, *options: str) -> None:
     cases = [replace(case, name=flavour, flavour=flavour) for flavour in ("mysql", "mariadb")]
 
-    verdicts = run_trials(cases, folder, "--brief")
+    verdicts = run_trials(cases, folder, "--brief", *options)
 
     assert {
         name: verdict for name, verdict in verdicts.items() if verdict.outcome is not Outcome.RESUMED
@@ -64,6 +64,12 @@ def _assert_writes_resume_on_both_flavours(case: BriefScenario, folder: Path) ->
 @pytest.mark.essential
 def test_writes_resume_after_the_replicas_were_reset_for_three_seconds(tmp_path: Path) -> None:
     _assert_writes_resume_on_both_flavours(THREE_SECOND_RESET, tmp_path)
+
+
+def test_writes_resume_when_a_replica_returns_after_its_polls_have_backed_off(tmp_path: Path) -> None:
+    """By default, the polls back off as far only after the minutes that a reboot takes."""
+    case = scenario(name="reboot", replicas=("a",), faults=(BriefFault(Kind.RESTART, ("a",), 12),), rate=200)
+    _assert_writes_resume_on_both_flavours(case, tmp_path, "--set=DeadInstancePollSecondsMultiplyFactor=20")
 
 
 @pytest.mark.parametrize("case", LONGER_CASES, ids=lambda case: case.name)
