@@ -58,7 +58,8 @@ def test_a_starved_node_slows_its_polls_blames_no_server_and_fails_over_without_
         def is_slow():
             return "lacks CPU time" in str(node.api("health")["Warnings"])
 
-        cluster.until(lambda: not fleet.unpolled() and cluster.is_semi_sync_source(real.master), 60)
+        cluster.until(lambda: not fleet.unpolled(), 60)
+        cluster.wait_settled()
         cluster.write(count=1)
         with starved(node.actor("probe")):
             cluster.until(is_slow)
