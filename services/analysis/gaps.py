@@ -89,7 +89,7 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         and blocked_commits_warning(seen if is_stalled(server) else facts, durability),
         _Code.ACKNOWLEDGER_STOPPED: is_master and stopped_acknowledgers_warning(seen),
         _Code.CLOSED_MASTER: is_master and seen.is_valid and _closed_warning(server),
-        _Code.UNPROTECTED_MASTER: is_managed
+        _Code.UNPROTECTED_MASTER: (is_managed or (is_master and server.confirmed_alone.is_known))
         and unprotected_master_warning(server, facts.replicas, durability),
         _Code.DURABILITY_POLICY_NOT_MET: is_managed
         and unmet_policy_warning(server, facts.replicas, durability),

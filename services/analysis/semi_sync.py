@@ -171,6 +171,12 @@ def _max_connected_clients(facts: Facts) -> int:
 def unprotected_master_warning(
     master: Instance, replicas: Sequence[Instance], policy: DurabilityPolicy
 ) -> Advice:
+    if master.confirmed_alone.is_known and not is_unprotected(master):
+        return Advice(
+            f"{master.key} is unprotected: it has confirmed commits that no replica has, as a KILL of a "
+            "waiting commit does on MariaDB, so automatic failover is off until a replica has them",
+            "restore the connection of a replica, and do not kill waiting commits",
+        )
     if not is_unprotected(master):
         return NO_ADVICE
     return Advice(

@@ -21,7 +21,7 @@ from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.errors import ConnectError, LostError, MySQLError
 from services.planning.plan import Step, stages_of
 from services.planning.rollback import plan_rollback
-from services.planning.step_kinds import NOT_REPEATED, StepKind
+from services.planning.step_kinds import FENCING, NOT_REPEATED, REPLACING_DATA, StepKind
 from services.planning.timing import Timing
 
 ALL_ACTIONS = load_actions()
@@ -104,17 +104,23 @@ class Executor:
             await self._run_action(step)
 
     async def _run_action(self, step: Step) -> None:
-        action = ALL_ACTIONS[step.kind]
+        action, env = ALL_ACTIONS[step.kind], self._env
+        if step.kind in FENCING:
+            env = replace(env, sessions=env.sessions.for_fence())
+        elif step.kind in REPLACING_DATA:
+            await env.sessions.check_server(step.source)
+            await env.sessions.check_server(step.instance)
+            env.sessions.expected.before_replacing_data(step.instance, step.kind)
         if step.kind in _NEED_COMMITS:
             await self._env.commit_locks.release(step.instance)
         try:
-            await action(step, self._env)
+            await action(step, env)
         except LostError:
             # A session can drop for unrelated reasons, such as a delayed keep-alive. Retrying is safe:
             # actions are idempotent, and the new session is refused if another term has taken over.
             if step.kind not in _RETRIED_AFTER_DISCONNECT or self._env.lease.remaining_seconds() <= 0:
                 raise
-            await action(step, self._env)
+            await action(step, env)
 
     @staticmethod
     def _as_step_failure(step: Step, error: BaseException) -> BaseException:

@@ -63,6 +63,7 @@ class OperationRun(Supervisor):
         env.state.before.update({server.key: server for server in before})
         env.state.names.update(alias_map(cluster))
         env.sessions.register_instances(server for server in cluster if server.key not in env.state.channels)
+        env.sessions.expected.add(before)
         await env.sessions.prepare(touched)
         self._executor.announce(plan_entry(env, plan, before))
         return await self._run_steps(plan, plan.steps)

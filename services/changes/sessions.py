@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
+from services.changes.expected_servers import ExpectedServers, OtherServerError
 from services.model.channel import HOST_BLOCKED, TOO_MANY_CONNECTIONS
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.mysql.connection import Connection, Login
-from services.mysql.errors import ConnectError, LostError
+from services.mysql.connection import Connection, Login, Row
+from services.mysql.errors import ConnectError, LostError, MySQLError
+from services.mysql.polling.poll import PolledServer
 from services.mysql.protocol.admin_port import AdminPort
 from services.mysql.session import FencedSession, LeaderLease, LocksInUseError
 from services.mysql.watching.standby import StandbyConnections
@@ -48,6 +52,9 @@ class Sessions:
         self._stopping: dict[InstanceKey, asyncio.Task[None]] = {}
         self._known: dict[InstanceKey, Instance] = {}
         self._admin_ports: dict[InstanceKey, AdminPort] = {}
+        self.expected = ExpectedServers()
+        self._checked: dict[InstanceKey, FencedSession] = {}
+        self._checks_identity = True
         self.is_connect_unanswered: Callable[[InstanceKey], bool] = lambda _key: False
         """Returns whether a pending connection attempt has already exceeded the timeout of `reconnect`."""
 
@@ -56,7 +63,8 @@ class Sessions:
         self._known.update({instance.key: instance for instance in instances})
 
     def register_failed_master(self, master: Instance) -> None:
-        """Register the admin port that `reconnect` may use, if the server has one."""
+        """Register the server's identity, and the admin port that `reconnect` may use, if it has one."""
+        self.expected.add_failed(master)
         if (port := AdminPort.of(master)) is not None:
             self._admin_ports[master.key] = port
 
@@ -64,8 +72,46 @@ class Sessions:
         """Register the name of a channel that is about to be created, for use in replication statements."""
         self._known[key] = replace(self._known.get(key) or Instance(key=key), channel_name=name)
 
+    def expect_as_read(self, server: Instance) -> None:
+        """Expect the server as it has just been read in its current session."""
+        self.expected.add([replace(server, last_check_outcome=CheckOutcome.OK)])
+        self._checked[server.key] = self._open[server.key]
+
+    def for_fence(self) -> Sessions:
+        """Return a view of these sessions that accepts any server, so that no check can prevent a fence."""
+        view = copy.copy(self)
+        view._checks_identity = False
+        return view
+
+    async def check_server(self, key: InstanceKey) -> None:
+        """Raise OtherServerError if an unexpected server is at the address. One that is down passes.
+
+        This opens no fenced session, which would kill that of a failover on a donor.
+        """
+        if key not in self.expected:
+            return
+        try:
+            if self.get_if_ready(key) is not None:
+                with suppress(LostError):
+                    await self.on(key)
+                    return
+            server = await PolledServer.connect(key, self._login, timeout=self._timing.reconnect)
+
+            async def read(sql: str) -> list[Row]:
+                return (await server.connection.query(sql, timeout=self._timing.statement))[0]
+
+            async with server.connection:
+                await self.expected.check(key, server.dialect, read)
+        except OtherServerError:
+            raise
+        except MySQLError:
+            return
+
     async def on(self, key: InstanceKey, *, timeout: float | None = None) -> FencedSession:
-        """Return a server's session, connecting if necessary. Raises the errors of ``FencedSession.open``."""
+        """Return a server's session, connecting if necessary.
+
+        Raises the errors of ``FencedSession.open``, and OtherServerError unless it is the `expected` server.
+        """
         async with self._connect_locks.setdefault(key, asyncio.Lock()):
             earlier_error = self._deferred_errors.pop(key, None)
             if earlier_error is not None:
@@ -80,6 +126,11 @@ class Sessions:
                 if key in self._known:
                     session.semi_sync_names = self._known[key].semi_sync_source_names
             await session.require_leader_locks(timeout=self._timing.statement)
+            if self._checks_identity and key in self.expected and self._checked.get(key) is not session:
+                await self.expected.check(
+                    key, session.dialect, partial(session.read, timeout=self._timing.statement)
+                )
+                self._checked[key] = session
             if key in self._known:
                 session.select_channel(self._known[key])
             return session
@@ -175,7 +226,7 @@ class Sessions:
             else None
             for server in instances
         }
-        opening = (self.on(key, timeout=timeout) for key, timeout in keys.items())
+        opening = (self.for_fence().on(key, timeout=timeout) for key, timeout in keys.items())
         results = await asyncio.gather(*opening, return_exceptions=True)
         for key, error in zip(keys, results, strict=True):
             if isinstance(error, ConnectError) and error.outcome.is_connection_failure:
@@ -229,7 +280,8 @@ class Sessions:
     async def close(self) -> None:
         for task in self._stopping.values():
             task.cancel()
-        sessions, self._open = list(self._open.values()), {}
+        sessions = list(self._open.values())
+        self._open.clear()
         try:
             await asyncio.gather(*map(self._end, sessions), return_exceptions=True)
         finally:  # a cancellation can skip some close() calls, and those sessions would keep their locks

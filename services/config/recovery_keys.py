@@ -137,11 +137,12 @@ class RecoveryKeys(TopologyKeys):
     RecoveryRetryMaxSeconds: int = key(
         POSITIVE, 60, "maximum delay before a refused or failed recovery is retried", unit="s", own=True
     )
-    AheadReplicaWaitSeconds: int = key(
+    AheadReplicaWaitSeconds: int | None = key(
         NATURAL,
-        30,
+        None,
         "without lossless semi-sync: how long a recovery waits for an unreachable replica that was last seen "
-        "with transactions that all reachable replicas lack; 0: do not wait",
+        "with transactions that all reachable replicas lack; 0: do not wait; unset: 30, and an unreachable "
+        "semi-sync replica blocks the failover until it is back",
         unit="s",
         own=True,
     )

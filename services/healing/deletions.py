@@ -20,6 +20,7 @@ from services.host.times import seconds_until, utc_now
 from services.model.advice import Command
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid_text import parse_gtids
+from services.model.identity import identity_of
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.outside_readers import unpolled_replicas
@@ -40,7 +41,6 @@ from services.planning.rejoin.copy_checks import (
 )
 from services.planning.rejoin.delete_evidence import (
     gtids_reused_since_restore,
-    identity_of,
     manual_changes,
     operator_pauses,
     shares_origin,

@@ -19,6 +19,8 @@ from services.model.keys import InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, JournalPhase
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.mysql.binlogs.shutdowns import was_shut_down_cleanly
+from services.mysql.connection import Login
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
@@ -135,7 +137,14 @@ async def read_proof(store: Store, failover_uid: str) -> Proof:
 
 
 async def record_proof(
-    store: Store, returned: Instance, term: int, session: FencedSession, uid: str, *, views: FreshViews
+    store: Store,
+    returned: Instance,
+    term: int,
+    session: FencedSession,
+    uid: str,
+    *,
+    views: FreshViews,
+    login: Login,
 ) -> None:
     """Journal the evidence from a deposed master's first fencing. ``returned`` is the poll before it."""
     entries = await store.journal.entries(uid)
@@ -146,7 +155,7 @@ async def record_proof(
         frozen = decision.frozen
         absent = tuple(replica.key for replica in frozen.unreachable if entries[0].term == term)
         polled = (await views.fresh_view_of(returned.key, absent)).instances if absent else ()
-        proof = await _collect_proof(session, frozen, returned, polled)
+        proof = await _collect_proof(session, frozen, returned, polled, login)
     entry = JournalEntry(
         recovery_uid=uid,
         term=term,
@@ -163,7 +172,11 @@ async def record_proof(
 
 
 async def _collect_proof(
-    session: FencedSession, frozen: FrozenCluster, returned: Instance, absent: Sequence[Instance]
+    session: FencedSession,
+    frozen: FrozenCluster,
+    returned: Instance,
+    absent: Sequence[Instance],
+    login: Login,
 ) -> Proof:
     if why := why_commits_not_blocked(frozen, returned, absent):
         return Proof(why_not=why)
@@ -173,11 +186,22 @@ async def _collect_proof(
     if has_restarted_since(frozen.failed, returned):
         gtids = await _gtids_through_binlog(session, frozen.failed.self_coordinates.log_file)
         why = "" if gtids else "its binary log from before the restart cannot be read"
+        why = why or await _why_shutdown_confirmed(frozen.failed, login)
         return Proof(blocked=gtids, why_not=why, max_waiting=int(limit["connections"]))
     # MySQL does not count a waiting commit as executed. MariaDB does, so only the count is checked on it.
     executed = await executed_on(session)
     waiting = executed - parse_set(session, returned.executed_gtid_set)
     return Proof(blocked=str(executed), waiting=str(waiting), max_waiting=int(used["Value"]))
+
+
+async def _why_shutdown_confirmed(failed: Instance, login: Login) -> str:
+    """Return why a shutdown may have confirmed waiting commits. MariaDB's disconnects their clients."""
+    if failed.is_mariadb:
+        return ""
+    was_clean = await was_shut_down_cleanly(failed.key, login, failed.self_coordinates)
+    if was_clean is None:
+        return "its binary log does not rule out a shutdown, which confirms waiting commits"
+    return "it was shut down, which confirms the commits that wait for a replica" if was_clean else ""
 
 
 async def _gtids_through_binlog(session: FencedSession, file: str) -> str:

@@ -181,7 +181,7 @@ class RebuildRun(Supervisor):
                 raise ChangeRefusedError(why)
             with suppress(MySQLError):
                 await self._env.sessions.close()
-                await self._env.sessions.on(self._planner.target)
+                await self._env.sessions.for_fence().on(self._planner.target)
                 await self._planner.await_poll()
                 return
             await asyncio.sleep(_PAUSE_SECONDS)
@@ -283,6 +283,7 @@ class RebuildRun(Supervisor):
         servers = self._planner.view.instances
         self._env.state.names.update(alias_map(servers))
         self._env.sessions.register_instances(servers)
+        self._env.sessions.expected.add(servers)
         self._executor.announce(plan_entry(self._env, self._planner.plan))
 
     def _step(self, kind: StepKind) -> Step:
@@ -345,7 +346,8 @@ class RebuildRun(Supervisor):
         """
         await self._env.sessions.close()
         with suppress(MySQLError):
-            session = await self._env.sessions.on(self._planner.target)
+            env = replace(self._env, sessions=self._env.sessions.for_fence())
+            session = await env.sessions.on(self._planner.target)
             (row,) = await session.read("SELECT @@server_id AS id")
             if int(row["id"]) != self._server_id or await self._env.cluster.is_master(session.key):
                 return
@@ -359,4 +361,4 @@ class RebuildRun(Supervisor):
                 what="fence it",
                 options=options,
             )
-            await ALL_ACTIONS[step.kind](step, self._env)
+            await ALL_ACTIONS[step.kind](step, env)

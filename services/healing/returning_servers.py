@@ -118,8 +118,10 @@ class ReturningServers:
                 return  # CLONE needs super_read_only off
             if not instance.read_only and await self._accept_failback(instance, lease):
                 return
-            examine = partial(record_proof, self._store, instance, lease.term, views=self._observer)
             credentials = login(self._settings())
+            examine = partial(
+                record_proof, self._store, instance, lease.term, views=self._observer, login=credentials
+            )
             compare = partial(record_differences, self._store, self._observer, credentials, instance)
             make_room = partial(self._waits.make_room_for_fence, instance, lease=lease)
             message = await fence_deposed(

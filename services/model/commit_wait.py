@@ -50,6 +50,8 @@ class CommitWait(Value, frozen=True):
     holder: LockHolder | None = None
     executed: str = ""
     """The GTID state of a MariaDB server, whose polls can hang while commits wait."""
+    unacknowledged: int = 0
+    """Its ``Rpl_semi_sync_master_no_tx`` at that state."""
 
 
 def is_waiting_for_ack(wait: CommitWait | None) -> bool:

@@ -34,6 +34,11 @@ def ignores_only_system_schemas(replica: Instance) -> bool:
     )
 
 
+def may_skip_application_rows(replica: Instance, master: Instance) -> bool:
+    """Return whether a filter skips logged statements by their default database, whatever they change."""
+    return "Replicate_Ignore_DB" in _rules(replica) and master.binlog_format != "ROW"
+
+
 def filter_removal_advice(replica: Instance) -> str:
     """Say how to remove the filters, or return "" if they are unknown."""
     rules, is_mariadb = _rules(replica), replica.is_mariadb

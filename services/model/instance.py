@@ -213,6 +213,12 @@ class Instance(Value, frozen=True, kw_only=True):
     semi_sync_lapse_end: Position = NO_POSITION
     """The position at which semi-sync became lossless. It is kept until the replicas have passed it."""
     departures: tuple[Departure, ...] = ()
+    confirmed_alone: Position = NO_POSITION
+    """The end of commits that a lossless master confirmed without a replica, until a replica has them."""
+    shut_down_at: float = 0.0
+    """When a lossless MySQL master announced the shutdown from which it has not returned."""
+    is_shutdown_witnessed: bool = False
+    """Whether a semi-sync replica saw that shutdown, so that it left no commit waiting."""
 
     event_scheduler: bool = False
     scheduled_events: tuple[ScheduledEvent, ...] = ()  # the enabled events that are visible to the account

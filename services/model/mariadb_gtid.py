@@ -86,6 +86,12 @@ class MariadbGtidSet(TransactionSet):
                     before[other] = max(before.get(other, ()), shared)
         return at | cls(tuple(sorted((source, bounds) for source, bounds in before.items() if bounds)))
 
+    def position_before(self) -> str:
+        """Return the position that precedes these transactions in each of their domains."""
+        first = sorted((source.domain, bounds[0], source.server) for source, bounds in self._runs)
+        earliest = (next(runs) for _, runs in groupby(first, key=lambda run: run[0]))
+        return ",".join(f"{domain}-{server}-{start - 1}" for domain, start, server in earliest)
+
     def __str__(self) -> str:
         return ",".join(
             f"{source.domain}-{source.server}-{_format_interval(start, end)}"

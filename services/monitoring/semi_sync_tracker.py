@@ -53,7 +53,7 @@ class SemiSyncTracker:
                 self._touched.setdefault(key, master)
                 if not may_be_out_of_order(before, after):
                     self._put(after_replica_poll(master, before, after, now))
-        if after.departures or has_lossless_settings(after):
+        if after.departures or after.semi_sync_master_enabled or after.confirmed_alone.is_known:
             self._touched.setdefault(after.key, before)
 
     def moved(self, instance: Instance) -> None:
@@ -76,7 +76,7 @@ class SemiSyncTracker:
         key, replicas = before.key, self._replicas(before.key)
         master = self._known.all[key]
         for replica in replicas:  # a replica may have failed before semi-sync was enabled
-            if replica.last_check_outcome.is_connection_failure and has_lossless_settings(master):
+            if replica.last_check_outcome.is_connection_failure and master.semi_sync_master_enabled:
                 master = after_replica_poll(master, replica, replica, now)
         # The position of a master that has lost data does not bound what its replicas acknowledged.
         if master.seen_at and not (master.read_only and describe_data_loss(master, replicas)):
@@ -86,9 +86,9 @@ class SemiSyncTracker:
         if master.last_check_outcome.is_timeout:
             master = after_master_timeout(master, self._known.all)
         self._put(master)
-        is_up, is_lossless = master.last_check_outcome is CheckOutcome.OK, has_lossless_settings(master)
+        is_up, is_semi_sync = master.last_check_outcome is CheckOutcome.OK, master.semi_sync_master_enabled
         if (
-            is_lossless
+            is_semi_sync
             and before.seen_at
             and master.semi_sync_master_clients != before.semi_sync_master_clients
         ):
@@ -98,7 +98,7 @@ class SemiSyncTracker:
         self._unsettled[key] = now
         needs_bound = (
             is_up
-            and is_lossless
+            and is_semi_sync
             and any(departure.since >= master.seen_at for departure in master.departures)
         )
         return replace(
@@ -106,7 +106,7 @@ class SemiSyncTracker:
             affects_analysis=True,
             tracked=(*changes.tracked, master),
             recheck=changes.recheck | ({key} if needs_bound else set()),
-            messages=(*changes.messages, *(_messages(before, master, replicas) if is_lossless else ())),
+            messages=(*changes.messages, *(_messages(before, master, replicas) if is_semi_sync else ())),
         )
 
     def servers_to_poll_early(self, now: float) -> set[InstanceKey]:
@@ -129,7 +129,13 @@ class SemiSyncTracker:
 
 
 def _tracked_state(master: Instance) -> tuple[object, ...]:
-    return master.departures, master.semi_sync_lapse_end, master.semi_sync_unbroken
+    return (
+        master.departures,
+        master.semi_sync_lapse_end,
+        master.semi_sync_unbroken,
+        master.confirmed_alone,
+        master.is_shutdown_witnessed,
+    )
 
 
 def _awaits_replicas(departure: Departure) -> bool:
@@ -141,14 +147,15 @@ def _awaits_replicas(departure: Departure) -> bool:
 
 
 def _has_lapsed(master: Instance) -> bool:
-    return not master.semi_sync_unbroken and has_lossless_settings(master) and not master.read_only
+    is_broken = not master.semi_sync_unbroken and has_lossless_settings(master) and not master.read_only
+    return is_broken or master.confirmed_alone.is_known
 
 
 def _needs_early_polls(master: Instance) -> bool:
     waiting = any(
         departure.cause in _NEED_POLLS and not departure.is_released for departure in master.departures
     )
-    return _has_lapsed(master) or (waiting and has_lossless_settings(master))
+    return _has_lapsed(master) or (waiting and master.semi_sync_master_enabled)
 
 
 def _messages(before: Instance, master: Instance, replicas: list[Instance]) -> list[tuple[InstanceKey, str]]:

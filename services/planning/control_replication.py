@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from services.model.holdings import has_unapplied_events
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.planning.compatibility import why_would_skip
@@ -46,6 +47,12 @@ def start(subject: Subject) -> _Steps:
     """Plan START REPLICA. A replica with a semi-sync priority gets replica-side semi-sync only."""
     instance = subject.instance
     steps = [step(instance, StepKind.START_REPLICATION, "start replication")]
+    is_source_down = subject.source is not None and subject.source.last_check_outcome.is_connection_failure
+    if is_source_down and instance.applier_state is ThreadState.STOPPED and has_unapplied_events(instance):
+        what = (
+            "start replication to apply its relay log; its IO thread cannot connect while its source is down"
+        )
+        steps = [step(instance, StepKind.START_REPLICATION, what, threads=Threads.APPLIER)]
     if instance.semi_sync_priority > 0 and instance.semi_sync_available:
         on = instance.promotion_rule != "must_not"
         if on != instance.semi_sync_replica_enabled:

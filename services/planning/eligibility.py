@@ -10,7 +10,7 @@ from services.model.addresses import match_nothing
 from services.model.advice import Command
 from services.model.binlog_gap import updates_variable
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
-from services.model.filters import ignores_only_system_schemas
+from services.model.filters import ignores_only_system_schemas, may_skip_application_rows
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
@@ -49,6 +49,8 @@ class PromotionPolicy:
     """Replicas that a candidate failed to replicate from."""
     delay_limit_seconds: int = 10
     """The longest SQL delay that a failover waits for (``ReasonableReplicationLagSeconds``)."""
+    gives_up_unreachable: bool = False
+    """Whether ``AheadReplicaWaitSeconds`` is set, so that only lossless semi-sync waits for a replica."""
     lower_version_allowed: bool = False
     fences: bool = False
     """Whether ``FenceProcesses`` are configured to fence the failed master."""
@@ -125,9 +127,7 @@ def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy,
     if replica.key in policy.unfit:
         bans.append(policy.unfit[replica.key])
     if replica.has_replication_filters and not (is_imposed or tolerates_filters(failed, replica, policy)):
-        bans.append(
-            f"has replication filters{f' ({rules})' if (rules := replica.replication_filters) else ''}"
-        )
+        bans.append(_filter_ban(failed, replica))
     if replica.numbers_anonymous:
         bans.append("assigns GTIDs to anonymous transactions (ASSIGN_GTIDS_TO_ANONYMOUS_TRANSACTIONS)")
     if replica.has_several_sources:
@@ -138,7 +138,16 @@ def promotion_bans(failed: Instance, replica: Instance, policy: PromotionPolicy,
 def tolerates_filters(failed: Instance, replica: Instance, policy: PromotionPolicy) -> bool:
     """Return whether a filtered replica may be promoted. A lossless cluster promises every write."""
     is_lossless = policy.durability.is_managed or has_lossless_settings(failed)
-    return not (is_lossless or policy.is_regrouping) and ignores_only_system_schemas(replica)
+    is_harmless = ignores_only_system_schemas(replica) and not may_skip_application_rows(replica, failed)
+    return is_harmless and not (is_lossless or policy.is_regrouping)
+
+
+def _filter_ban(failed: Instance, replica: Instance) -> str:
+    text = f"has replication filters{f' ({rules})' if (rules := replica.replication_filters) else ''}"
+    if ignores_only_system_schemas(replica) and may_skip_application_rows(replica, failed):
+        logged = failed.binlog_format or "unknown"
+        text += f", which can skip application rows while binlog_format on {failed.key} is {logged}, not ROW"
+    return text
 
 
 def _keeps_a_source(failed: Instance, replica: Instance, policy: PromotionPolicy) -> bool:

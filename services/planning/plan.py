@@ -241,6 +241,8 @@ class Cause:
     """Replicas that may hold acknowledged writes."""
     bans: str = ""
     """The part of the text that says why each replica is ruled out, if that is the whole cause."""
+    remedy: str = field(default="", compare=False)
+    """How to remove the cause without a loss. It becomes a part of the refusal's ``way``, which is stored."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -83,7 +83,7 @@ class StepKind(StrEnum):
     FORGET_SOURCE = "forget-source", NoOptions, (Ability.REPLICATION, Ability.RELOAD), Undo.NOTHING
     REPOINT = "repoint", RepointOptions, _REPLICATION, Undo.NOTHING
     VERIFY = "verify", NoOptions, (), Undo.NOTHING
-    KEEP_RELAY_LOG = "keep-relay-log", NoOptions, _REPLICATION, Undo.NOTHING
+    KEEP_RELAY_LOG = "keep-relay-log", ApplierOptions, _REPLICATION, Undo.NOTHING
     ABORT_APPLIER = "abort-applier", NoOptions, _REPLICATION, Undo.NOTHING
 
     # Operations
@@ -168,5 +168,19 @@ MOVING = frozenset({StepKind.MOVE, StepKind.MOVE_BELOW, StepKind.MOVE_UP})
 """Steps that point a working replica to a different source."""
 FOLLOWING = frozenset({StepKind.FOLLOW, StepKind.REJOIN})
 """Steps that create a new replication channel."""
+FENCING = frozenset(
+    {
+        StepKind.STOP_RECEIVER,
+        StepKind.FENCE_LIVE_MASTER,
+        StepKind.RECHECK_OLD_MASTER,
+        StepKind.SET_READ_ONLY,
+        StepKind.STOP_SCHEDULER,
+    }
+)
+"""Steps that keep a server from confirming writes. They run on any server that is at the address."""
+REPLACING_DATA = frozenset(
+    {StepKind.COPY_DATA, StepKind.RESET_POSITION, StepKind.FORGET_ERRANT, StepKind.RECONCILE_MEMORY}
+)
+"""Steps after which a server no longer has all its earlier GTIDs."""
 NOT_REPEATED = frozenset({StepKind.KILL_QUERY, StepKind.COPY_DATA})
 """Steps that are skipped when a change is resumed, because they could affect a different target by then."""

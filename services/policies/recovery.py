@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from functools import partial
 
-from services.config import KEYS, EffectiveSettings, endpoint_matches
+from services.config import KEYS, EffectiveSettings, Settings, endpoint_matches
 from services.host import round_trips
 from services.integrations.publish.hook_commands import HookKind, HookPolicy
 from services.planning.eligibility import PromotionPolicy
@@ -13,6 +13,7 @@ from services.planning.timing import Timing
 from services.policies.analysis import durability_policy
 
 _SECRETS = tuple(name for name, entry in KEYS.items() if entry.is_secret)
+_AHEAD_REPLICA_WAIT_SECONDS = 30
 
 
 def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
@@ -24,6 +25,7 @@ def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
         fence_required=settings.FenceProcessesRequired,
         lag_limit_seconds=60 * settings.FailMasterPromotionOnLagMinutes,
         delay_limit_seconds=settings.ReasonableReplicationLagSeconds,
+        gives_up_unreachable=settings.AheadReplicaWaitSeconds is not None,
         lower_version_allowed=settings.LowerReplicaVersionAllowed,
         must_promote_co_master=settings.CoMasterRecoveryMustPromoteOtherCoMaster,
         takeover_lag_seconds=settings.ReasonableMaintenanceReplicationLagSeconds,
@@ -31,6 +33,11 @@ def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
         durability=durability_policy(settings),
         detach_promoted=settings.MasterFailoverDetachReplicaMasterHost,
     )
+
+
+def ahead_replica_wait_seconds(settings: Settings) -> int:
+    seconds = settings.AheadReplicaWaitSeconds
+    return _AHEAD_REPLICA_WAIT_SECONDS if seconds is None else seconds
 
 
 def hook_policy(settings: EffectiveSettings) -> HookPolicy:

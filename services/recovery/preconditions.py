@@ -26,7 +26,7 @@ from services.model.topology.tree import Cluster
 from services.planning.failover.ahead_replicas import find_ahead_replicas
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Refusal
-from services.policies.recovery import promotion_policy
+from services.policies.recovery import ahead_replica_wait_seconds, promotion_policy
 from services.recovery.exclusions import exclusions
 from services.recovery.failover.unusable_masters import why_not_replace
 from services.store.registrations import RegistrationStore
@@ -164,7 +164,7 @@ class Preconditions:
         """Return a reason to wait while an unreachable replica that is ahead still has time to return."""
         span = self._failure_spans.get(finding.analyzed_instance_key)
         failed = view.instance(finding.analyzed_instance_key)
-        seconds = self._cluster_settings(view.cluster).AheadReplicaWaitSeconds
+        seconds = ahead_replica_wait_seconds(self._cluster_settings(view.cluster))
         if span is None or failed is None or time.monotonic() - span.since >= seconds:
             return None
         replicas = view.replicas_of(failed.key)
@@ -323,6 +323,7 @@ _PLANNER_FIELDS = (
     "has_replication_filters", "sql_delay_seconds", "applier_state", "last_sql_errno", "promotion_rule",
     "data_center", "region", "semi_sync_replica_enabled", "semi_sync_master_clients", "departures",
     "is_downtimed", "maintenance", "durability", "read_only", "cluster_record", "has_incomplete_copy",
+    "confirmed_alone", "is_shutdown_witnessed",
 )  # fmt: skip
 """The instance fields that the planner reads, and on which a refusal therefore depends."""
 

@@ -15,6 +15,7 @@ from dataclasses import replace
 
 from services.changes.environment import Environment, Supervisor
 from services.changes.executor import Executor
+from services.changes.expected_servers import OtherServerError
 from services.changes.failover.blocked_appliers import BlockedAppliers
 from services.changes.failover.interrupted_promotion import promoted_candidate
 from services.changes.failover.lost_replicas import SecondLook, detach_lost, look_again
@@ -57,7 +58,7 @@ from services.planning.failover.failover_plan import (
     prepend_read_only_step,
 )
 from services.planning.failover.followers import add_downstream_replicas
-from services.planning.failover.late_followers import Promotion
+from services.planning.failover.late_followers import Promotion, undetachable_replicas
 from services.planning.failover.replanning import (
     can_skip_slow_replica,
     plan_fetch,
@@ -357,7 +358,10 @@ class DeadMasterRecovery(Supervisor):
         repointed = (step for step in plan.steps if step.kind is StepKind.REPOINT and not step.place)
         self._env.state.ahead.with_opening = tuple(step.instance for step in repointed)
         try:
-            failures = await self._executor.run([step for step in plan.steps if step.stage <= opening])
+            failures = await self._executor.run([step for step in plan.steps if step.stage < opening])
+            if turning.kind is not StepKind.MAKE_WRITABLE:
+                await self._check_successor(replace(turning, instance=plan.successor))
+            failures |= await self._executor.run([step for step in plan.steps if step.stage == opening])
         except StepFailedError as error:
             if error.step.kind is not StepKind.MAKE_WRITABLE or isinstance(error, StillReadOnlyError):
                 raise
@@ -389,6 +393,13 @@ class DeadMasterRecovery(Supervisor):
             abandoned=plan.abandoned,
             consequences=(*plan.consequences, *outcome.consequences),
         )
+
+    async def _check_successor(self, step: Step) -> None:
+        """Check a successor that stays read-only, on which the promotion itself opens no session."""
+        try:
+            await self._env.sessions.check_server(step.instance)
+        except OtherServerError as error:
+            raise ServerFailedError(step, error.reason) from None
 
     async def _add_substitutes(self, plan: FailoverPlan, outcome: ChangeResult) -> set[InstanceKey]:
         """Replace semi-sync replicas that could not be re-pointed. Return the replicas that acknowledge."""
@@ -481,7 +492,8 @@ class DeadMasterRecovery(Supervisor):
         for key in sorted(look.unjudged) if self._env.detach_lost else ():
             await self._env.journal.note(f"{key} is lost and could not be detached: it is still unreachable")
         if self._env.detach_lost and attached:
-            await detach_lost(self._env, self._executor, self._failed, attached, first + 1000)
+            kept = undetachable_replicas(promotion, attached)
+            await detach_lost(self._env, self._executor, self._failed, attached, first + 1000, kept=kept)
         participants = tuple(sorted({*outcome.participants, *moved}))
         return replace(outcome, failures=lost, participants=participants), look.acknowledging
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 
 from services.changes.environment import Environment
@@ -81,7 +81,13 @@ async def _move_late_replicas(
 
 
 async def detach_lost(
-    env: Environment, executor: Executor, failed: InstanceKey, lost: Sequence[InstanceKey], first_step: int
+    env: Environment,
+    executor: Executor,
+    failed: InstanceKey,
+    lost: Sequence[InstanceKey],
+    first_step: int,
+    *,
+    kept: Collection[InstanceKey],
 ) -> None:
     """Detach lost replicas, so that they cannot reconnect to the failed master. Report any failures."""
     steps = [
@@ -95,8 +101,9 @@ async def detach_lost(
             what=f"detach it from {failed}",
         )
         for number, key in enumerate(lost, start=first_step)
+        if key not in kept
     ]
-    failures = await executor.run(steps)
+    failures = dict.fromkeys(kept, "that would discard its relay log") | await executor.run(steps)
     await executor.flush()
     for key in lost:
         done = f"could not be detached: {failures[key]}" if key in failures else "is detached"

@@ -98,6 +98,7 @@ async def read_replica(env: Environment, replica: Instance) -> Instance:
     if read is None:
         session = await env.sessions.on(replica.key)
         read = await session.read_replica(replica, timeout=env.timing.statement)
+    env.sessions.expect_as_read(read)
     # ReplicationLagQuery is not run again here, and a stopped channel reports no lag.
     lags = [lag for lag in (replica.replication_lag_seconds, read.replication_lag_seconds) if lag]
     return with_known_source_name(replace(read, replication_lag_seconds=max(lags, default=None)), env)

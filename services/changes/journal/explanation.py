@@ -37,7 +37,7 @@ _POLL_FIELDS = ("checked_at", "seen_at", "is_last_check_valid")
 _POLICY_FIELDS = (
     "prevent_cross_data_center", "prevent_cross_region", "lag_limit_seconds", "apply_promotion",
     "detach_promoted", "fences", "fence_required", "forced", "delay_limit_seconds", "lower_version_allowed",
-    "reopens",
+    "reopens", "gives_up_unreachable",
 )  # fmt: skip
 
 

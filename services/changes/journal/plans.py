@@ -13,13 +13,14 @@ from typing import Any
 import msgspec
 
 from services.changes.environment import CHANNEL_KIND, DECIDED_KIND, Environment
+from services.changes.expected_servers import StoredIdentity
 from services.changes.journal.saved_state import BEFORE_KIND, state_from_json, state_to_json
 from services.changes.steps.replication_account import ChannelTemplate
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import JournalEntry
 from services.planning.plan import FailoverPlan, Plan, SemiSync, Step
-from services.planning.step_kinds import KINDS_BY_NAME, StepKind
+from services.planning.step_kinds import KINDS_BY_NAME, REPLACING_DATA, StepKind
 from services.planning.step_options import Threads
 
 PLAN_KIND, OPERATION_KIND = "plan", "operation"
@@ -44,6 +45,7 @@ class JournalledPlan:
     hook_facts: str = ""
     executed: str = ""
     """The failed master's last known executed GTID set."""
+    expected: Sequence[StoredIdentity] = ()
 
 
 def plan_entry(
@@ -56,6 +58,9 @@ def plan_entry(
         "lost": {str(key): why for key, why in lost.items()},
         "lost_ones": [(*key_pair(key), why) for key, why in lost.items()],
         "executed": executed,
+        "expected": env.sessions.expected.stored(
+            (plan.subject, plan.successor, *(step.source for step in plan.steps))
+        ),
         "hooks": env.hooks.facts_text if env.hooks is not None else "",
     }
     first = plan.steps[0].number if plan.steps else 0
@@ -109,6 +114,7 @@ def _decode_plan(entry: JournalEntry, failed: InstanceKey) -> JournalledPlan:
         names=names,
         hook_facts=values.get("hooks", ""),
         executed=values.get("executed", ""),
+        expected=values.get("expected", ()),
     )
 
 
@@ -144,8 +150,13 @@ def restore_environment(
     for journalled in plans:
         env.state.before.update(journalled.before)
         env.state.names.update(journalled.names)
+    in_order = iter(plans)
     for entry in entries:
-        if entry.kind == BEFORE_KIND:
+        if entry.kind in (PLAN_KIND, OPERATION_KIND):
+            env.sessions.expected.restore(next(in_order).expected)
+        elif entry.kind in REPLACING_DATA:
+            env.sessions.expected.before_replacing_data(entry.instance, KINDS_BY_NAME[entry.kind])
+        elif entry.kind == BEFORE_KIND:
             env.state.before.update(state_from_json(entry.detail))
         elif entry.kind == DECIDED_KIND:
             env.state.decided[entry.step_no] = entry.detail

@@ -23,6 +23,7 @@ from services.mysql.errors import ConnectError, MySQLError, StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
+from services.planning.step_options import ApplierOptions
 
 _STOP_SECONDS = 70.0
 """Unless it is killed, MySQL's applier waits 60 s for the rest of a partly received transaction."""
@@ -134,6 +135,18 @@ async def abort_applier(step: Step, env: Environment) -> None:
 
 
 @implements(StepKind.KEEP_RELAY_LOG)
+async def keep_relay_log(step: Step, env: Environment) -> None:
+    """Pin the relay log. With ``starts_applier``, interrupt a running SQL thread for that."""
+    if not step.options_as(ApplierOptions).starts_applier:
+        await pin_relay_log(step, env)
+        return
+    session = await env.sessions.on(step.instance)
+    await env.sessions.stopped(step.instance)
+    await stop_both_threads(step, env, session)
+    await pin_relay_log(step, env)
+    await session.act(session.dialect.start_applier, step=str(step.number))
+
+
 async def pin_relay_log(step: Step, env: Environment) -> None:
     """Switch a MariaDB channel from GTID to file and position if the next START would drop its relay log."""
     session = await env.sessions.on(step.instance)

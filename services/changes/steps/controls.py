@@ -33,7 +33,13 @@ from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
-from services.planning.step_options import KillOptions, PurgeOptions, ReadOnlyOptions, SemiSyncOptions
+from services.planning.step_options import (
+    KillOptions,
+    PurgeOptions,
+    ReadOnlyOptions,
+    SemiSyncOptions,
+    Threads,
+)
 
 _UNKNOWN_VARIABLE = 1193
 _RUNNING_SECONDS = 1.0
@@ -104,7 +110,10 @@ async def start_replication(step: Step, env: Environment) -> None:
         raise StepFailedError(
             step, f"{error}; if its relay log is missing, reset the channel with `{command}`, then start it"
         ) from None
-    await wait_until_steady(step, env, session)
+    if step.threads is Threads.APPLIER:  # a failover may be waiting for this operation to end
+        await _wait_running(step, env, session, "Replica_SQL_Running")
+    else:
+        await wait_until_steady(step, env, session)
 
 
 async def wait_until_steady(

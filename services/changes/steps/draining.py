@@ -43,6 +43,7 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
         executed = await executed_on(session)
         missing = (wanted - executed).count if missing is None else missing
         if executed >= wanted:
+            env.sessions.expected.has_executed(step.instance, executed)
             remark(
                 f"{missing} transactions were executed" if missing else "its relay log was already applied"
             )

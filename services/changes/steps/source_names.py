@@ -43,7 +43,11 @@ def source_of(channel: Row, env: Environment) -> InstanceKey:
 
 
 async def source_endpoint(step: Step, env: Environment) -> InstanceKey:
-    """Return the source address to configure. Raise StepFailedError if its host name is invalid."""
+    """Return the source address to configure. Raise StepFailedError if its host name is invalid.
+
+    Raise OtherServerError if the planned source is no longer at its address.
+    """
+    await env.sessions.check_server(step.source)
     host = await _source_host(step, env)
     try:
         quoted_host(host)

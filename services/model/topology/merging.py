@@ -7,14 +7,14 @@ from typing import Any
 
 from services.model.channel import Channel, channel_fields
 from services.model.classification import merge_classification
-from services.model.commit_wait import WaitCause, is_waiting_for_ack
+from services.model.commit_wait import CommitWait, WaitCause, is_waiting_for_ack
 from services.model.instance import CheckOutcome, Instance, Observation, Predecessor, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import NO_KEY
 from services.model.poll_reports import DeltaReport
 from services.model.progress import progress_fields
 from services.model.records.cluster_record import ClusterKind
-from services.model.records.departure import NO_POSITION
+from services.model.records.departure import NO_POSITION, Position
 from services.model.server_runs import is_same_run
 from services.model.tags import TAG_FIELDS
 
@@ -65,6 +65,7 @@ def as_master(successor: Instance) -> Instance:
         super_read_only=False,
         external_channels=(),
         binlog_coordinates_stale_seconds=0.0,
+        confirmed_alone=NO_POSITION,
         semi_sync_unbroken=_is_lossless(successor),
     )
 
@@ -129,6 +130,8 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
                 "contact_at": known.contact_at
                 or (0.0 if seen.silent_seconds is None else now - seen.silent_seconds),
                 **(_REOPENED if _is_reopened(known, seen) else {}),
+                **_sampled_confirmations(known, seen.commit_wait),
+                "shut_down_at": known.shut_down_at or (began if _is_lossless_shutdown(known, seen) else 0.0),
             },
         )
     fresh = seen.instance
@@ -157,6 +160,7 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             and (_starts_clean_history(known, fresh) or _stayed_lossless(known, fresh)),
             "semi_sync_lapse_end": NO_POSITION if has_lapsed else known.semi_sync_lapse_end,
             "departures": known.departures,
+            "confirmed_alone": _confirmed_alone(known, fresh),
             "always_starts_writable": fresh.always_starts_writable
             or (known.always_starts_writable and not has_restarted),
             "has_booted_as_source": fresh.semi_sync_master_enabled
@@ -164,6 +168,29 @@ def merge(known: Instance | None, seen: Observation, *, now: float, utc: str) ->
             **_detachment_fields(known, fresh, began),
         },
     )
+
+
+def _confirmed_alone(known: Instance, fresh: Instance) -> Position:
+    """Return the end of the commits that were confirmed without a replica, as MariaDB's are by a KILL."""
+    if fresh.read_only and fresh.replication_running:  # it is no master any more
+        return NO_POSITION
+    has_counted = fresh.semi_sync_master_no_tx not in (0, known.semi_sync_master_no_tx)
+    if has_counted and has_lossless_settings(known) and has_lossless_settings(fresh) and not known.read_only:
+        return Position(fresh.executed, fresh.self_coordinates)
+    return known.confirmed_alone
+
+
+def _sampled_confirmations(known: Instance, wait: CommitWait | None) -> dict[str, Any]:
+    """Take such commits from a sample of the process list, because waiting commits block MariaDB's polls."""
+    if wait is None or wait.unacknowledged <= known.semi_sync_master_no_tx:
+        return {}
+    fields = {"semi_sync_master_no_tx": wait.unacknowledged, "semi_sync_unbroken": False}
+    sampled = with_fields(known, {**fields, "executed_gtid_set": wait.executed})
+    return {**fields, "confirmed_alone": _confirmed_alone(known, sampled)}
+
+
+def _is_lossless_shutdown(master: Instance, seen: Observation) -> bool:
+    return seen.is_shut_down and has_lossless_settings(master) and not (master.is_mariadb or master.read_only)
 
 
 def _is_reopened(known: Instance, seen: Observation) -> bool:
@@ -219,6 +246,7 @@ def merge_difference(known: Instance, seen: DeltaReport, *, now: float, utc: str
             changes |= _NO_SOURCE
         if progress.semi_sync_master_no_tx != known.semi_sync_master_no_tx:
             changes |= {"semi_sync_unbroken": False, "semi_sync_lapse_end": NO_POSITION}
+            changes["confirmed_alone"] = _confirmed_alone(known, with_fields(known, changes))
     changes["received_at"] = _received_at(
         known, changes.get("read_coordinates", known.read_coordinates), began
     )

@@ -42,6 +42,7 @@ _COUNTERS = (
     "SHOW GLOBAL STATUS WHERE Variable_name IN "
     "('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_yes_tx')"
 )
+_UNACKNOWLEDGED = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_no_tx'"
 _DISK_FULL_STATE = "waiting for someone to free space"
 
 
@@ -130,8 +131,13 @@ class CommitSampler:
     async def take_sample(self, connection: Connection, dialect: Dialect, *, timeout: float) -> None:
         """Sample the process list. Errors leave ``found`` unchanged: they are minor or fail the next poll."""
         sql = f"SELECT {dialect.executed} AS executed, {dialect.is_read_only} AS read_only"
+        first = (
+            (_UNACKNOWLEDGED, sql) if dialect.mariadb else (sql,)
+        )  # the state must cover the counted commits
         with contextlib.suppress(MySQLError):
-            (state,), rows = await _read_sessions(connection, dialect, WAITING_STATES, sql, timeout=timeout)
+            *counter, (state,), rows = await _read_sessions(
+                connection, dialect, WAITING_STATES, *first, timeout=timeout
+            )
             now = self.looked_at = time.monotonic()
             executed, self.was_writable = str(state["executed"] or ""), not flag(state["read_only"])
             sessions = parse_processes(rows)
@@ -141,10 +147,11 @@ class CommitSampler:
             causes = {wait.cause for wait in waiting.values()}
             self._has_queue = causes >= {WaitCause.ACKNOWLEDGEMENT, WaitCause.SERVER}
             self.found = self._watch.seen(waiting, executed, now)
+            if self.found is not None and dialect.mariadb:
+                unacknowledged = sum(int(row["Value"]) for row in counter[0])
+                self.found = replace(self.found, executed=executed, unacknowledged=unacknowledged)
             if self.found is None or not self.found.seconds:
                 return
-            if dialect.mariadb:
-                self.found = replace(self.found, executed=executed)
             if any(map(_waits_for_space, sessions)):
                 self.found = replace(self.found, is_disk_full=True)
             elif self.found.cause is WaitCause.READ_LOCK:

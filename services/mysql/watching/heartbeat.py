@@ -21,21 +21,23 @@ _COMMIT_COUNTERS = ("wait_sessions", "yes_tx")
 
 def heartbeat_query(known: Instance, *, counts_commits: bool = False) -> str:
     sql = "SELECT " + ", ".join(f"@@global.{name} AS {name}" for name in _expected_settings(known))
-    if counts_commits and has_lossless_settings(known):
-        names = (
-            f"'Rpl_semi_sync_{known.semi_sync_source_names.source}_{end}'"
-            for end in ("clients", "wait_sessions", "yes_tx")
-        )
-        sql += f"; SHOW GLOBAL STATUS WHERE Variable_name IN ({', '.join(names)})"
-    elif has_lossless_settings(known):
-        # SHOW STATUS is more expensive, and only the lossless check (failover rule 3) needs it.
-        sql += f"; SHOW GLOBAL STATUS LIKE '{known.semi_sync_source_names.source_clients}'"
-    return sql
+    # SHOW STATUS is more expensive, and only the lossless check (failover rule 3) needs it.
+    if not has_lossless_settings(known):
+        return sql
+    # On MariaDB, a KILL confirms waiting commits, which only no_tx shows.
+    more = (*(_COMMIT_COUNTERS if counts_commits else ()), *(("no_tx",) if known.is_mariadb else ()))
+    if not more:
+        return f"{sql}; SHOW GLOBAL STATUS LIKE '{known.semi_sync_source_names.source_clients}'"
+    names = (f"'Rpl_semi_sync_{known.semi_sync_source_names.source}_{end}'" for end in ("clients", *more))
+    return f"{sql}; SHOW GLOBAL STATUS WHERE Variable_name IN ({', '.join(names)})"
 
 
 def has_semi_sync_changed(known: Instance, results: Sequence[Sequence[Row]]) -> bool:
-    clients = _get_counter(results, "clients")
-    return results[0][0] != _expected_settings(known) or clients not in (None, known.semi_sync_master_clients)
+    return (
+        results[0][0] != _expected_settings(known)
+        or _get_counter(results, "clients") not in (None, known.semi_sync_master_clients)
+        or _get_counter(results, "no_tx") not in (None, known.semi_sync_master_no_tx)
+    )
 
 
 def read_commit_counters(status: Sequence[Row]) -> tuple[int, int]:

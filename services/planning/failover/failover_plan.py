@@ -21,15 +21,17 @@ from services.planning.failover.followers import is_lossless_failover
 from services.planning.failover.loss import describe_known_loss
 from services.planning.failover.promotion_steps import build_promotion_plan, unblock_appliers
 from services.planning.failover.refusals import (
-    check_abandoned_backlog,
     check_acknowledged_writes,
     check_cluster_preconditions,
+    check_confirmed_alone,
     check_required_gtids,
+    check_unreachable_acknowledgers,
     no_candidate_advice,
     refused_loss_advice,
     with_relay_log_advice,
 )
 from services.planning.failover.succession import SuccessionCheck
+from services.planning.failover.surplus import check_abandoned_backlog
 from services.planning.fitness import is_last_resort
 from services.planning.frozen_cluster import FrozenCluster, is_stop_deferred, with_recorded_semi_sync
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode, Step, StepList
@@ -109,7 +111,7 @@ def plan_promotion(
     risks: dict[TransactionSet, Cause | None] = {}
     for option in eligible:  # most options end with the same transactions
         if option.abandoned not in risks:
-            risks[option.abandoned] = _why_unsafe(frozen, candidates, option)
+            risks[option.abandoned] = _why_unsafe(frozen, candidates, option, policy)
     if is_lossless_failover(frozen.failed, policy):
         options = _with_last_resorts_last(options, risks, policy)
         eligible = [option for option in options if not option.bans]
@@ -144,7 +146,7 @@ def plan_promotion(
         "; ".join(f"{ranked.key}: {', '.join(ranked.reasons)}" for ranked in ranking) or "none can be reached"
     )
     cause = risk or Cause(RefusalCode.NO_ELIGIBLE_REPLICA, f"no replica may be promoted: {bans}", bans=bans)
-    way = with_relay_log_advice(way, candidates)
+    way = way if cause.remedy else with_relay_log_advice(way, candidates)
     return Refusal(cause=cause, ranking=ranking, loss=describe_known_loss(frozen.failed, candidates), way=way)
 
 
@@ -164,14 +166,16 @@ def _with_last_resorts_last(
 
 
 def _why_unsafe(
-    frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption
+    frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption, policy: PromotionPolicy
 ) -> Cause | None:
     """Return the first safety rule that this promotion may violate, or None if it is safe."""
     return (
         _why_unknown(candidates)
         or check_acknowledged_writes(frozen, candidates, option)
+        or check_confirmed_alone(frozen, option)
         or check_required_gtids(frozen, option)
-        or check_abandoned_backlog(frozen, candidates, option)
+        or (None if policy.gives_up_unreachable else check_unreachable_acknowledgers(frozen, option))
+        or check_abandoned_backlog(frozen, candidates, option, policy)
     )
 
 

@@ -86,3 +86,20 @@ def plan_late_followers(promotion: Promotion, late: Sequence[Instance], first_st
     place = str(chosen.instance.self_coordinates) if chosen.by_position else ""
     add_repoints(steps, next(steps.stages), option, followers, place)
     return LateFollowers(tuple(steps.made), {key: followers.lost.get(key, "") for key in keys})
+
+
+def undetachable_replicas(promotion: Promotion, lost: Sequence[InstanceKey]) -> set[InstanceKey]:
+    """Return the lost replicas whose relay log has the only complete copy of a surplus, once it is applied.
+
+    Detaching discards an applied relay log, except with MySQL's auto-positioning.
+    """
+    frozen, policy = promotion.frozen, promotion.policy
+    candidates = assess(frozen.failed, frozen.reachable, policy, frozen.unreachable)
+    exposed = [
+        peer
+        for peer in candidates
+        if peer.key in lost and not peer.can_be_source and not peer.instance.using_oracle_gtid
+    ]
+    options = rank(frozen.failed, candidates, policy) if exposed else ()
+    option = next((option for option in options if option.candidate.key == promotion.successor), None)
+    return {peer.key for peer in exposed if option is not None and peer.holds & option.abandoned}

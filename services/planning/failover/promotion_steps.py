@@ -25,6 +25,7 @@ from services.planning.failover.followers import (
     stays_stopped,
 )
 from services.planning.failover.loss import estimate_loss
+from services.planning.failover.surplus import extraction_advice
 from services.planning.fitness import closed_warning, drawbacks, is_offline, why_unrouted
 from services.planning.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.plan import FailoverPlan, RankingEntry, SemiSync, Step, StepList
@@ -268,13 +269,14 @@ def add_repoints(
             options=RepointOptions(discards_surplus=bool(replica.holds & option.abandoned)),
         )
     for replica in followers.left:
-        if (
-            replica.instance.using_mariadb_gtid
-            and replica.unapplied_transactions
-            and replica.instance.applier_state is ThreadState.STOPPED
-        ):
+        is_at_risk = replica.instance.using_mariadb_gtid and replica.unapplied_transactions
+        if is_at_risk and replica.instance.applier_state is ThreadState.STOPPED:
             what = "set MASTER_USE_GTID=no, so that starting its SQL thread does not discard its relay log"
             steps.add(stage, StepKind.KEEP_RELAY_LOG, replica.key, what, required=False)
+        elif is_at_risk and replica.stall is StallReason.DELAYED and replica.holds & option.abandoned:
+            what = "set MASTER_USE_GTID=no, so that a restart does not discard its relay log"
+            options = ApplierOptions(starts_applier=True)
+            steps.add(stage, StepKind.KEEP_RELAY_LOG, replica.key, what, options=options, required=False)
 
 
 def _consequences(
@@ -286,6 +288,8 @@ def _consequences(
         and (loss := estimate_loss(failed, frozen.reachable)).at_least
     ):
         yield f"this loses at least {pluralize(loss.at_least, 'transaction')}: {loss.transactions}"
+    holders = () if is_lossless_failover(failed, policy) else followers.left
+    yield from extraction_advice(holders, option.abandoned)
     yield from (f"{chosen.key} {text}" for text in drawbacks(chosen.instance, failed))
     for holder in option.holders:
         if holder.instance.has_skipped_transaction:

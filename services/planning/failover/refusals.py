@@ -21,19 +21,19 @@ from services.model.records.departure import DepartureCause
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
-from services.planning.candidates import Candidate, StallReason, assess
+from services.planning.candidates import Candidate, assess
 from services.planning.eligibility import PromotionPolicy
+from services.planning.failover.surplus import why_cannot_supply
 from services.planning.frozen_cluster import FrozenCluster, acknowledges, was_never_seen
 from services.planning.plan import Cause, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption, rank
 from services.planning.semi_sync.commit_holders import (
     clients_of,
+    confirmed_alone,
     has_reached_position,
     with_latest_departures,
 )
-
-MAX_ABANDONED_TRANSACTIONS = 1000
-_MAX_ABANDONED_BYTES = 2**20
+from services.planning.semi_sync.shutdowns import may_have_confirmed_at_shutdown
 
 
 def check_cluster_preconditions(frozen: FrozenCluster) -> Refusal | None:
@@ -93,23 +93,6 @@ def _may_have_lost_acks(frozen: FrozenCluster, option: PromotionOption) -> bool:
     )
 
 
-def check_abandoned_backlog(
-    frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption
-) -> Cause | None:
-    """Refuse to discard a large backlog on a reachable replica, even without a lossless guarantee."""
-    abandoned = option.abandoned
-    if isinstance(abandoned, LogPrefix):
-        is_small = abandoned.size <= _MAX_ABANDONED_BYTES
-    else:
-        is_small = abandoned.count <= MAX_ABANDONED_TRANSACTIONS
-    holders = [replica for replica in candidates if replica.holds & abandoned]
-    maybe_lossless = was_never_seen(frozen.failed) and any(acknowledges(peer.instance) for peer in holders)
-    if not why_not_lossless(frozen.failed) or (is_small and not maybe_lossless):
-        return None
-    text = "; ".join(_why_cannot_supply(replica, option) for replica in holders)
-    return Cause(RefusalCode.BACKLOG_UNAVAILABLE, text) if holders else None
-
-
 def check_acknowledged_writes(
     frozen: FrozenCluster, candidates: Sequence[Candidate], option: PromotionOption
 ) -> Cause | None:
@@ -124,7 +107,7 @@ def check_acknowledged_writes(
     failed = with_latest_departures(frozen)
     clients = clients_of(failed, (*frozen.reachable, *frozen.unreachable))
     uncovered = [entry for entry in failed.departures if not has_reached_position(option.has, entry.bound)]
-    released = {entry.key for entry in failed.departures if entry.is_released and entry not in uncovered}
+    released = _released(failed, option)
     unstopped = [
         down.key for down in frozen.unreachable if clients.may_include(down) and down.key not in released
     ]
@@ -133,7 +116,7 @@ def check_acknowledged_writes(
         gone.key: f"{gone.key} {_CAUSE_TEXT[gone.cause]}" for gone in uncovered if gone.cause in _CAUSE_TEXT
     }
     risks |= {
-        peer.key: _why_cannot_supply(peer, option)
+        peer.key: why_cannot_supply(peer, option)
         for peer in candidates
         if (acknowledges(peer.instance) or peer.key in record.replicas) and peer.holds & option.abandoned
     }
@@ -153,6 +136,48 @@ def check_acknowledged_writes(
         )
     text = f"{'; '.join(reasons)} (lossless semi-sync, wait count {wait_count})"
     return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text, tuple(unstopped))
+
+
+def check_confirmed_alone(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
+    """Refuse if a lossless master may have confirmed commits by itself that the candidate lacks."""
+    failed = with_latest_departures(frozen)
+    if may_have_confirmed_at_shutdown(failed):
+        text = (
+            f"{failed.key} was shut down, and no semi-sync replica saw it close its connection, so it may "
+            "have confirmed commits that no replica has"
+        )
+    elif missing := confirmed_alone(failed, like=option.has) - option.has:
+        text = f"{failed.key} has confirmed commits without a replica, and no replica has {missing}"
+    else:
+        return None
+    return Cause(RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES, text, remedy=f"start the master {failed.key}")
+
+
+def check_unreachable_acknowledgers(frozen: FrozenCluster, option: PromotionOption) -> Cause | None:
+    """Refuse if semi-sync with weaker settings may have left commits only on unreachable replicas."""
+    failed = frozen.failed
+    if not (failed.semi_sync_master_enabled and failed.semi_sync_master_status) or _may_be_lossless(frozen):
+        return None
+    released = _released(failed, option)
+    keys = tuple(down.key for down in frozen.unreachable if acknowledges(down) and down.key not in released)
+    if len(keys) < max(1, failed.semi_sync_master_wait_count):
+        return None
+    names = name_list(keys)
+    return Cause(
+        RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES,
+        f"{names} may have the only copy of committed writes (semi-sync)",
+        keys,
+        remedy=f"start {names} or the master {failed.key}, set AheadReplicaWaitSeconds to limit this wait",
+    )
+
+
+def _released(failed: Instance, option: PromotionOption) -> set[InstanceKey]:
+    """Return the absent replicas that acknowledged nothing which the candidate lacks."""
+    return {
+        entry.key
+        for entry in failed.departures
+        if entry.is_released and has_reached_position(option.has, entry.bound)
+    }
 
 
 def _only_relayed(failed: Instance, option: PromotionOption) -> bool:
@@ -204,18 +229,6 @@ def _possibly_repointed(frozen: FrozenCluster) -> list[InstanceKey]:
     ]
 
 
-def _why_cannot_supply(holder: Candidate, option: PromotionOption) -> str:
-    key, why = holder.key, f"{option.candidate.key} cannot replicate from it"
-    if holder.instance.has_replication_filters:
-        why = "it has replication filters"
-    elif holder.stall is not None and holder.unapplied_transactions & option.abandoned:
-        why = holder.stall.value
-        if holder.stall in (StallReason.STOPPED, StallReason.BROKEN):
-            why += " (the failover proceeds once that thread runs again)"
-    surplus = holder.holds & option.abandoned
-    return f"{key} holds {surplus}, which may have been acknowledged, and cannot supply it: {why}"
-
-
 def accept_loss_advice(failed: InstanceKey, first: str = "remove the cause, restore the master") -> str:
     return Prose(
         f"{first}, or fail over even if transactions are lost: ",
@@ -227,6 +240,8 @@ def refused_loss_advice(frozen: FrozenCluster, risk: Cause | None) -> str:
     """Say how to get past a refusal. A replica that died with its master may have lost its relay log."""
     failed = with_latest_departures(frozen)
     key, holders = failed.key, [peer for peer in frozen.unreachable if risk and peer.key in risk.unreachable]
+    if risk is not None and risk.remedy:
+        return accept_loss_advice(key, risk.remedy)
     if risk is None or risk.code is not RefusalCode.MAY_LOSE_ACKNOWLEDGED_WRITES:
         return accept_loss_advice(key)
     # If a poll of the master followed the replica's failure, it is known what the replica can have had.

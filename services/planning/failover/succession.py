@@ -25,10 +25,10 @@ from services.model.rejoin_state import rebuild_advice, skipped_transactions
 from services.model.transactions import TransactionSet
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.refusals import (
-    MAX_ABANDONED_TRANSACTIONS,
     accept_loss_advice,
     missing_required_gtids,
 )
+from services.planning.failover.surplus import MAX_ABANDONED_TRANSACTIONS
 from services.planning.frozen_cluster import FrozenCluster, was_never_seen
 from services.planning.plan import Cause, FailoverPlan, Refusal, RefusalCode
 from services.planning.ranking import PromotionOption

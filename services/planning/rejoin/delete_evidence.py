@@ -8,7 +8,6 @@ from dataclasses import replace
 from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
 from services.cluster_record.reused_gtids import orphaned_transactions, purged_on
 from services.model.durability_policy import is_excluded_from_automation, is_master_in_service
-from services.model.gtid_text import parse_gtids
 from services.model.holdings import authored_by
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
@@ -20,7 +19,7 @@ from services.model.topology.aliases import REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.frozen_cluster import FrozenCluster, acknowledges
-from services.planning.rejoin.delete_gate import DeleteFacts, Identity
+from services.planning.rejoin.delete_gate import DeleteFacts
 from services.planning.semi_sync.commit_holders import (
     clients_of,
     has_reached_position,
@@ -30,13 +29,6 @@ from services.planning.semi_sync.commit_holders import (
 _RESTART_SECONDS = 30
 _JUST_STARTED_SECONDS = 2
 """Too short for a DBA to have disabled semi-sync on a replica after it acknowledged a commit."""
-
-
-def identity_of(server: Instance) -> Identity:
-    return Identity(
-        name=f"server_id {server.server_id}" if server.is_mariadb else server.server_uuid,
-        executed=parse_gtids(server.executed, mariadb=server.is_mariadb),
-    )
 
 
 def state_at_failover(frozen: FrozenCluster, key: InstanceKey) -> Instance | None:

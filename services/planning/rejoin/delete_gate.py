@@ -11,6 +11,7 @@ from enum import StrEnum
 
 from services.model.advice import Command
 from services.model.gtid_text import format_gtids, parse_gtids
+from services.model.identity import Identity
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import name_list, pluralize
 from services.model.transactions import TransactionSet
@@ -36,13 +37,6 @@ class Condition(StrEnum):
     NO_LOCAL_DATA = "no-local-data"
     COMPLETE_COPY = "complete-copy"
     NOT_PAUSED = "not-paused"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
-    name: str
-    """The ``server_uuid``, or on MariaDB the ``server_id``."""
-    executed: TransactionSet
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

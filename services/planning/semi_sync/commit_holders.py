@@ -25,6 +25,7 @@ from services.model.topology.binlog_readers import JUST_RESTARTED_SECONDS
 from services.model.topology.merging import as_promoted, has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.frozen_cluster import FrozenCluster, acknowledges
+from services.planning.semi_sync.shutdowns import with_shutdown_witness
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +98,7 @@ def _stale_clients(master: Instance, replicas: Sequence[Instance], connected: Se
 def absent_but_connected_replicas(master: Instance, replicas: Sequence[Instance]) -> list[Instance]:
     """Return the absent replicas that cannot be released, because a live master has their dump threads."""
     overdue = {entry.key for entry in master.departures if entry.is_overdue and not entry.bound.is_known}
-    if not overdue or not _is_up(master) or not has_lossless_settings(master):
+    if not overdue or not _is_up(master) or not master.semi_sync_master_enabled:
         return []
     clients = clients_of(master, replicas)
     return [
@@ -107,6 +108,12 @@ def absent_but_connected_replicas(master: Instance, replicas: Sequence[Instance]
 
 def has_reached_position(held: TransactionSet, position: Position) -> bool:
     return position.is_known and held >= _transactions_at(position, like=held)
+
+
+def confirmed_alone(master: Instance, *, like: TransactionSet) -> TransactionSet:
+    """Return the transactions up to the last one that a lossless master confirmed without a replica."""
+    confirmed = _transactions_at(master.confirmed_alone, like=like)
+    return confirmed if isinstance(confirmed, LogPrefix) else authored_by(master, confirmed)
 
 
 def after_promotion(as_replica: Instance, failed: Instance) -> Instance:
@@ -122,6 +129,7 @@ def after_promotion(as_replica: Instance, failed: Instance) -> Instance:
 
 
 def after_replica_poll(master: Instance, before: Instance, after: Instance, now: float) -> Instance:
+    master = with_shutdown_witness(master, before, after)
     kept = {(departure.key, departure.cause): departure for departure in master.departures}
     absence = kept.pop((after.key, DepartureCause.UNREACHABLE), None)  # Any contact ends the absence.
     new = _detect_departure(master, before, after, absence, now)
@@ -326,7 +334,10 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
             )
             bound = Position() if is_passed(bound) else bound
             departures.append(replace(entry, bound=bound, is_overdue=is_overdue, is_released=is_released))
-    changes: dict[str, object] = {"departures": tuple(departures)}
+    changes: dict[str, object] = {
+        "departures": tuple(departures),
+        "confirmed_alone": _still_confirmed_alone(master, replicas),
+    }
     if not master.semi_sync_unbroken and not any(unsafe_settings(master)):
         lapse_end = master.semi_sync_lapse_end if master.semi_sync_lapse_end.is_known else end
         is_over = is_passed(lapse_end)
@@ -336,6 +347,17 @@ def after_master_poll(master: Instance, replicas: Sequence[Instance], absent_sec
         }
     is_same = all(getattr(master, name) == value for name, value in changes.items())
     return master if is_same else with_fields(master, changes)
+
+
+def _still_confirmed_alone(master: Instance, replicas: Sequence[Instance]) -> Position:
+    if not master.confirmed_alone.is_known:
+        return NO_POSITION
+    none = empty_set_for(master, replicas)
+    confirmed = confirmed_alone(master, like=none)
+    if _is_up(master) and not master.read_only:  # no replica would get what a restore has removed
+        confirmed &= executed_by(master, like=none)
+    held = (replica_transactions(master, peer, none).all for peer in replicas if _is_up(peer))
+    return NO_POSITION if any(gtids >= confirmed for gtids in held) else master.confirmed_alone
 
 
 def _any_reached(master: Instance, replicas: Sequence[Instance], position: Position) -> bool:

@@ -9,11 +9,13 @@ from dataclasses import replace
 from typing import Any
 
 from services.changes.environment import Environment
+from services.changes.expected_servers import ExpectedServers
 from services.changes.step_errors import MasterReachableError, NoProgressError, StepFailedError
 from services.changes.steps.actions import Action
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.model.keys import InstanceKey
+from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError
 from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
@@ -61,6 +63,7 @@ class Steps:
         self._rng = rng
         self.timed_out_promotion: InstanceKey | None = None
         self.reached: set[InstanceKey] = set()
+        self.expected = ExpectedServers()
         self.actions: Mapping[StepKind, Action] = {
             StepKind.STOP_RECEIVER: self._stop_receiver,
             StepKind.DRAIN: self._drain,
@@ -95,6 +98,15 @@ class Steps:
 
     def register_instances(self, _instances: Iterable[Instance]) -> None:
         """Do nothing, because every simulated server has a single channel."""
+
+    def expect_as_read(self, _server: Instance) -> None:
+        """Do nothing, because only the walks replace servers, and they use the real ``Sessions``."""
+
+    def for_fence(self) -> Steps:
+        return self
+
+    async def check_server(self, _key: InstanceKey) -> None:
+        """Do nothing, as in `expect_as_read`."""
 
     async def prepare(self, _instances: Iterable[Instance]) -> None:
         """Do nothing, because each step opens its own session."""
@@ -200,14 +212,26 @@ class Steps:
     async def _depose(self, step: Step, env: Environment) -> None:
         await env.cluster.depose(step.instance, step.source)
 
-    async def _make_writable(self, step: Step, _env: Environment) -> None:
+    async def _make_writable(self, step: Step, env: Environment) -> None:
         try:
             server = await self.reach(step.instance)
+            if env.sessions is not self:
+                await self._check_identity(server, env)
         except ConnectError as error:
             self.timed_out_promotion = step.instance if error.outcome.is_timeout else None
             raise
         self._checker.check_make_writable(server, self.now())
         server.read_only = False
+
+    async def _check_identity(self, server: Server, env: Environment) -> None:
+        """Check the server as a new session would, without letting time pass."""
+        polled = with_fields(polls.template(self.servers, server), self.facts(server))
+
+        async def read(_sql: str) -> list[dict[str, Any]]:
+            return [{"id": polled.server_id, "uuid": polled.server_uuid, "executed": polled.executed}]
+
+        if server.key in env.sessions.expected:
+            await env.sessions.expected.check(server.key, dialect_for(polled.version), read)
 
     async def _forget_source(self, step: Step, _env: Environment) -> None:
         (await self.reach(step.instance)).forget_source()

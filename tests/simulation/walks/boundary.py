@@ -20,10 +20,12 @@ from services.changes import environment, operation_run, saved_transactions
 from services.changes.executor import ALL_ACTIONS
 from services.changes.failover import deposed
 from services.changes.preflight import Forecast
+from services.changes.sessions import Sessions
 from services.changes.stale_dump_threads import StaleDumpThreads
 from services.changes.steps.replication_account import ChannelTemplate
-from services.healing import deletions, hidden_differences, incomplete_copies, rebuilds
+from services.healing import deletions, hidden_differences, incomplete_copies, lost_servers, rebuilds
 from services.host import times
+from services.model.instance import CheckOutcome
 from services.mysql.connection import Connection
 from services.mysql.session import FencedSession
 from services.operations import old_connections, operation_change
@@ -87,11 +89,21 @@ def simulated_io(clock: Clock, steps: WalkSteps, copies: Copies) -> Iterator[Non
     async def connect(key: Any, *_args: object, timeout: float = 1.0) -> Session:
         return Session(steps, await steps.reach(key, timeout=timeout))
 
+    async def check_server(sessions: Sessions, key: Any) -> None:
+        if (
+            key in sessions.expected
+            and steps.servers.connect_outcome(host := steps.servers.by_key[key]) is CheckOutcome.OK
+        ):
+            session = Session(steps, host)
+            await sessions.expected.check(key, session.dialect, session.read)
+
     replacements = (
         *_globals_to_replace(clock),
         (Connection, "open", connect),
         (FencedSession, "open", connect),
         (FencedSession, "open_for_reading", connect),
+        (Sessions, "check_server", check_server),
+        (lost_servers, "was_shut_down_cleanly", _returning(False)),
         (deposed, "fence", Session.fence),
         (deposed, "read_only_warnings", _returning(())),
         (environment, "read_account", _returning(None)),

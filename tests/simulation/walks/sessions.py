@@ -57,7 +57,13 @@ class Session:
     async def fence(self, *, step: str, timeout: float = 0.0) -> None:
         (await self._steps.reach(self.key)).set_read_only()
 
-    async def read(self, statement: str) -> Rows:
+    async def read(self, statement: str, *, timeout: float = 0.0) -> Rows:
+        if statement.startswith(
+            "SELECT @@global.server_id AS id, "
+        ):  # as part of the login, it takes no time
+            host = self._site.by_key[self.key]
+            polled = with_fields(polls.template(self._site, host), self._site.facts(host))
+            return [{"id": polled.server_id, "uuid": polled.server_uuid, "executed": polled.executed}]
         return (await self.read_all(statement))[0]
 
     async def query(self, statement: str, *, timeout: float) -> list[Rows]:

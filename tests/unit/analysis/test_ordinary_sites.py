@@ -149,7 +149,24 @@ def test_a_replica_that_ignores_system_schemas_is_the_last_choice():
     assert "its accounts and data may differ" in " ".join(plan.notes)
 
 
-@pytest.mark.parametrize(("top", "rules"), [(LOSSLESS, "mysql"), ({}, "shop")])
+@pytest.mark.parametrize("binlog_format", ["MIXED", "STATEMENT"])
+def test_a_rule_by_table_is_tolerated_whatever_the_master_logs(binlog_format):
+    only = replica(R1, M, is_last_check_valid=True, **filtered("Replicate_Wild_Ignore_Table=mysql.%"))
+    assert (
+        rehearse("", master(M, binlog_format=binlog_format), [only], PromotionPolicy()).decided.successor
+        == R1
+    )
+
+
+@pytest.mark.parametrize(
+    ("top", "rules"),
+    [
+        (LOSSLESS, "mysql"),
+        ({}, "shop"),
+        ({"binlog_format": "MIXED"}, "mysql"),
+        ({"binlog_format": "STATEMENT"}, "sys"),
+    ],
+)
 def test_any_other_filter_is_named_with_its_removal(top, rules):
     found = verdict(master(M, **top), replica(R1, M, **ACKS, **filtered(f"Replicate_Ignore_DB={rules}")))
     refusal = next(one for one in found if one.code is Code.NO_SUCCESSOR)

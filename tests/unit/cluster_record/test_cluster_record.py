@@ -224,8 +224,8 @@ def test_the_successor_of_a_master_known_only_from_its_record_stays_lossless():
     assert builders.only_step(plan, StepKind.SEMI_SYNC_SOURCE).semi_sync == SemiSync.of(lossless)
     assert (plan.acknowledging, plan.warning) == ((key("b"),), "")
 
-    stopped = builders.replica("c", "m:1-5", "m:6-8", applier_state=ThreadState.STOPPED)
-    plan = builders.plan_of(unpolled, builders.acknowledging("a"), builders.acknowledging("b"), stopped)
+    delayed = builders.replica("c", "m:1-5", "m:6-8", sql_delay_seconds=3600)
+    plan = builders.plan_of(unpolled, builders.acknowledging("a"), builders.acknowledging("b"), delayed)
     assert builders.shorten_gtids(plan.abandoned) == "m:6-8", "semi-sync may have lapsed after the backup"
     assert all(step.options != RepointOptions(discards_surplus=True) for step in plan.steps)
 

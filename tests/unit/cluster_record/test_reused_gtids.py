@@ -7,13 +7,13 @@ import pytest
 from services.cluster_record.reused_gtids import update_orphaned_gtids
 from services.cluster_record.stored_format import decode_record, encode_record
 from services.model.gtid import GtidSet
+from services.model.identity import identity_of
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.rejoin_state import rejoin_advice
 from services.model.topology.aliases import REBUILDING
 from services.planning.frozen_cluster import FrozenCluster
 from services.planning.rejoin.delete_evidence import (
     gtids_reused_since_restore,
-    identity_of,
     why_commits_not_blocked,
     with_reused_gtids,
 )

@@ -37,6 +37,8 @@ def _row(key: Key) -> str:
 
 
 def _default(value: object) -> str:
+    if value is None:
+        return "unset"
     if isinstance(value, Mapping):
         value = dict(value)
     return json.dumps(value.reveal() if isinstance(value, Secret) else value)

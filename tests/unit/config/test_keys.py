@@ -89,7 +89,7 @@ OWN_DEFAULTS = {
     "StuckCommitSeconds": 10,
     "ReplaceLivingMasterAfterSeconds": FrozenMap(),
     "RecoveryRetryMaxSeconds": 60,
-    "AheadReplicaWaitSeconds": 30,
+    "AheadReplicaWaitSeconds": None,
     "SetupName": "orchestray",
     "FenceOldMasterSeconds": 86400,
     "RejoinPolicy": "none",

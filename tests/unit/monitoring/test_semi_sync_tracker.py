@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from services.changes.stale_dump_threads import find_dump_threads
-from services.model.instance import CheckOutcome, Observation
+from services.model.commit_wait import CommitWait, WaitCause
+from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.lossless import why_not_lossless
 from services.model.reported_replica import ReportedReplica
 from services.monitoring.instance_json import instance_from_json, instance_to_json
@@ -14,7 +15,7 @@ from services.monitoring.policy import InventoryPolicy
 from services.mysql.clients.processes import parse_processes
 from services.planning.plan import FailoverPlan
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
-from tests.unit.planning.builders import LOSSLESS, acknowledging, decide, key, master
+from tests.unit.planning.builders import LOSSLESS, acknowledging, decide, key, master, transactions
 
 
 class Polls:
@@ -27,11 +28,11 @@ class Polls:
         self.replica("a")
         self.replica("b")
 
-    def observe(self, name, outcome, instance=None):
+    def observe(self, name, outcome, instance=None, **seen):
         self.now += 0.1
         self.inventory.add(key(name), self.now)
         return self.inventory.observe(
-            [Observation(key=key(name), outcome=outcome, instance=instance)], now=self.now, utc=""
+            [Observation(key=key(name), outcome=outcome, instance=instance, **seen)], now=self.now, utc=""
         )
 
     def master(self, connected, executed="m:1-5", after=0.0, **facts):
@@ -238,3 +239,69 @@ def test_a_restarted_replica_blocks_failover_even_if_last_polled_with_semi_sync_
     polls.down("m")
     polls.replica("b", **RESTARTED | {"started_at": 6000, "master_server_id": 0})
     assert not polls.can_fail_over()
+
+
+def test_a_finite_timeout_waits_for_an_unreachable_replica_until_it_is_released(polls):
+    finite = {"semi_sync_master_timeout_ms": 10000}
+    polls.master("ab", **finite)
+    polls.down("b")
+    assert not polls.can_fail_over()
+    polls.master("ab", after=5, **finite)
+    assert absent_but_connected_replicas(polls.known("m"), [polls.known("a"), polls.known("b")])
+    polls.master("a", after=1, **finite)
+    assert polls.can_fail_over()
+
+
+@pytest.mark.parametrize("is_sampled", [False, True])
+def test_commits_that_were_confirmed_without_a_replica_block_until_one_has_them(polls, is_sampled):
+    if is_sampled:
+        wait = CommitWait(WaitCause.ACKNOWLEDGEMENT, 1, 0, executed=transactions("m:1-7"), unacknowledged=2)
+        polls.observe("m", CheckOutcome.FAILED, commit_wait=wait)
+    else:
+        polls.master("ab", "m:1-7", semi_sync_master_no_tx=2)
+    restart_node(polls)
+    polls.replica("a", "m:1-6")
+    polls.replica("b")
+    assert not polls.can_fail_over()
+    polls.replica("b", "m:1-7")
+    assert polls.can_fail_over()
+    polls.master("ab", "m:1-7", semi_sync_master_no_tx=2)
+    assert not polls.known("m").confirmed_alone.is_known
+
+
+CONNECTED = {"receiver_state": ThreadState.RUNNING}
+CONNECTING = {"receiver_state": ThreadState.OTHER}
+REFUSED = {**CONNECTING, "last_io_errno": 2003, "last_io_error": "Can't connect to 'm:3306' (111)"}
+TIMED_OUT = {**REFUSED, "last_io_error": "Can't connect to 'm:3306' (110)"}
+
+
+@pytest.mark.parametrize(
+    ("states", "is_witnessed"),
+    [
+        ([(2, CONNECTED)], False),
+        ([(2, CONNECTING), (0, REFUSED)], True),
+        ([(9, REFUSED)], True),
+        ([(3, TIMED_OUT)], False),
+        ([(3, TIMED_OUT), (8, REFUSED)], False),  # after the fault
+        ([(60, REFUSED)], False),  # after replica_net_timeout
+        ([(2, {**REFUSED, "semi_sync_replica_enabled": False})], False),
+    ],
+)
+def test_a_shutdown_blocks_unless_a_semi_sync_replica_saw_it(polls, states, is_witnessed):
+    polls.replica("a", **CONNECTED)
+    polls.observe("m", CheckOutcome.REFUSED, is_shut_down=True)
+    for seconds, facts in states:
+        polls.now += seconds
+        polls.replica("a", **facts)
+    assert polls.can_fail_over() is is_witnessed
+    polls.master("ab", after=30)
+    assert not polls.known("m").shut_down_at
+
+
+@pytest.mark.parametrize(
+    "facts", [{"semi_sync_master_timeout_ms": 10000}, {"semi_sync_master_enabled": False}]
+)
+def test_the_shutdown_of_a_master_that_is_not_lossless_blocks_nothing(polls, facts):
+    polls.master("ab", **facts)
+    polls.observe("m", CheckOutcome.REFUSED, is_shut_down=True)
+    assert polls.can_fail_over()

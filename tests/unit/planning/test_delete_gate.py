@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from services.model.identity import Identity
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
@@ -12,7 +13,6 @@ from services.planning.rejoin.delete_evidence import gtids_reused_since_failover
 from services.planning.rejoin.delete_gate import (
     Condition,
     DeleteFacts,
-    Identity,
     Promotion,
     Writes,
     approval,

@@ -41,7 +41,27 @@ def test_unobtainable_transactions_block_a_failover_only_if_possibly_acknowledge
     plan_of(master(**{**LOSSLESS, "semi_sync_master_wait_count": 2}), ahead, other)
 
 
-@pytest.mark.parametrize("facts", UNUSABLE_AS_SOURCE)
+def test_without_semi_sync_a_stopped_sql_thread_with_any_surplus_must_be_started():
+    refusal = refusal_of(master(), replica("a", "m:1-5", "m:6", **STOPPED), replica("b"))
+    assert refusal.way.startswith("run `orchestray -c start-replica -i a:3306`")
+    assert not plan_of(master(), replica("a", "m:1-4", "m:5", **STOPPED), replica("b")).abandoned
+    assert not plan_of(master(), replica("a", "m:1-5", "m:6", **STOPPED)).abandoned  # it is started
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        {"sql_delay_seconds": 3600},
+        {"has_replication_filters": True},
+        {"log_replica_updates_enabled": False, "promotion_rule": "must_not"},
+    ],
+)
+def test_a_stopped_replica_that_could_not_supply_its_surplus_anyway_holds_nothing_up(facts):
+    plan = plan_of(master(), replica("a", "m:1-5", "m:6", **STOPPED, **facts), replica("b"))
+    assert any("a:3306 still has m:6 in its relay log" in shorten_gtids(text) for text in plan.consequences)
+
+
+@pytest.mark.parametrize("facts", [facts for facts in UNUSABLE_AS_SOURCE if facts != STOPPED])
 def test_without_semi_sync_a_small_loss_is_reported_and_a_large_one_refused(facts):
     plan = plan_of(master(), replica("a", "m:1-5", "m:6-1005", **facts), replica("b"))
     assert (shorten_gtids(plan.abandoned), set(plan.left_out)) == ("m:6-1005", {key("a")})

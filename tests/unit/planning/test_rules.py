@@ -437,12 +437,18 @@ def test_undiscovered_semi_sync_replicas_block_a_failover() -> None:
         ({"semi_sync_master_wait_no_replica": False}, "rpl_semi_sync_source_wait_no_replica is OFF"),
     ],
 )
-def test_a_setting_that_is_not_lossless_is_named_and_does_not_block_a_failover(
+def test_a_setting_that_is_not_lossless_is_named_and_blocks_a_failover_only_by_default(
     setting: dict[str, object], complaint: str
 ) -> None:
     failed = master(**{**LOSSLESS, **setting})
     assert complaint in why_not_lossless(failed)
-    plan = plan_of(failed, acknowledging("a"), gone=[acknowledging("b")])
+    if failed.semi_sync_master_enabled:
+        assert (
+            "AheadReplicaWaitSeconds" in refusal_of(failed, acknowledging("a"), gone=[acknowledging("b")]).way
+        )
+    assert plan_of(failed, acknowledging("a"), gone=[replica("b")])
+    policy = PromotionPolicy(gives_up_unreachable=True)
+    plan = plan_of(failed, acknowledging("a"), gone=[acknowledging("b")], policy=policy)
     assert set(plan.left_out) == {key("b")}
     assert "reached" in plan.left_out[key("b")]
 
