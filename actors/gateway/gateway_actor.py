@@ -88,7 +88,7 @@ class Gateway:
     async def _serve(self) -> None:
         import uvicorn
 
-        from actors.gateway.listener import enable_certificate_reload, listener_options
+        from actors.gateway.listener import listener_options, prepare_tls
 
         if self._name == GATEWAY:
             await self._lock.acquire(patience=ORPHAN_SECONDS)
@@ -118,7 +118,7 @@ class Gateway:
             )
             config.load()
             if config.ssl is not None:
-                enable_certificate_reload(config.ssl, settings)
+                prepare_tls(config.ssl, settings)
             self._server = uvicorn.Server(config)
             self._server.capture_signals = contextlib.nullcontext  # signals belong to Ray's worker
             self._server.main_loop = partial(_wait_until_stopped, self._server, self._stopping)

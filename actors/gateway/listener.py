@@ -20,6 +20,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from services.config import Settings
 from services.host.limits import raise_open_file_limit
 from services.host.ports import unmapped
+from services.host.tls_errors import isolate_errors
 from services.host.tls_files import current_context, file_stamp
 from services.model.request_errors import MAX_HEAD_BYTES
 
@@ -46,8 +47,9 @@ def listener_options(settings: Settings) -> dict[str, Any]:
     return options
 
 
-def enable_certificate_reload(listening: ssl.SSLContext, settings: Settings) -> None:
-    """Make each TLS handshake use the current contents of the certificate files."""
+def prepare_tls(listening: ssl.SSLContext, settings: Settings) -> None:
+    """Isolate the connections' errors, and make each handshake use the current certificate files."""
+    isolate_errors(listening)
     files = settings.SSLCertFile, settings.SSLPrivateKeyFile, settings.SSLCAFile * settings.UseMutualTLS
 
     def make() -> ssl.SSLContext:

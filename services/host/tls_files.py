@@ -8,6 +8,8 @@ import ssl
 from collections.abc import Callable, Hashable, Iterable
 from pathlib import Path
 
+from services.host.tls_errors import isolate_errors
+
 _MFD_CLOEXEC = 1
 Stamp = tuple[int, int, int] | None
 _contexts: dict[Hashable, tuple[list[Stamp], ssl.SSLContext]] = {}
@@ -64,7 +66,7 @@ def client_context(ca_file: str = "") -> ssl.SSLContext:
     """
     context = ssl.create_default_context(cafile=local_path(ca_file) or None)  # noqa: TID251
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    return context
+    return isolate_errors(context)
 
 
 def current_context(

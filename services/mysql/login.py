@@ -5,6 +5,7 @@ from __future__ import annotations
 import ssl
 from dataclasses import dataclass, field, replace
 
+from services.host.tls_errors import isolate_errors
 from services.host.tls_files import client_context, current_context, local_path
 from services.model.addresses import endpoint_matches
 from services.model.keys import InstanceKey
@@ -102,7 +103,7 @@ def _new_context(files: TlsFiles) -> ssl.SSLContext:
     if files.verifies_server or any(files.paths):
         context = client_context(files.ca)
     else:  # loading the system's CAs blocks the event loop, on a busy host until a change's sessions expire
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context = isolate_errors(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     # An auto-generated server certificate contains no host name.
     context.check_hostname = files.verify and files.verifies_name
     context.verify_mode = ssl.CERT_REQUIRED if files.verifies_server else ssl.CERT_NONE

@@ -30,6 +30,7 @@ from tests.trials.scenario import Scenario, Surroundings, scenario_of
 from tests.trials.server_settings import needs_keyring
 from tests.trials.sites.scenario import SiteScenario, site_scenario_of
 from tests.trials.surroundings import with_surroundings
+from tests.trials.tls import with_tls
 from tests.trials.topologies.walk import TopologyWalk, topology_walk_of
 from tests.trials.verdict import Outcome, TrialVerdict
 from tests.trials.walks.generator import walk_of
@@ -117,6 +118,7 @@ def _report(args: argparse.Namespace, scenario: Trial, verdict: TrialVerdict, lo
     replay = ["scripts/trials", scenario.name if scenario.name.isdigit() else str(logs / "scenario.json")]
     replay += ["--operations"] if args.operations else []
     replay += ["--plain"] if args.plain else []
+    replay += ["--no-tls"] if args.no_tls else []
     replay += ["--walk", "--tiers", *map(str, args.tiers)] if args.walk else []
     replay += ["--topologies"] if args.topologies else []
     replay += ["--brief"] if args.brief else []
@@ -148,6 +150,7 @@ def _arguments() -> argparse.Namespace:
     mode("--sites", action="store_true", help="an ordinary site, whose DBA does what `show` prints")
     add("--tiers", type=int, nargs="+", choices=(1, 2, 3), default=PROMISED_TIERS, help="of walks (1 2)")
     add("--plain", action="store_true", help="without the drawn server settings, reader and ailments")
+    add("--no-tls", action="store_true", help="without TLS to the servers, which half of the seeds have")
     add("--mysql", default="", metavar="VERSION", help="such as 5.7 or 8.0.19, for the odd seeds")
     add("--mariadb", default="", metavar="VERSION", help="10.5 or 11.8, for the even seeds")
     add("--jobs", type=int, default=5, metavar="N", help="trials at a time (5)")
@@ -186,12 +189,17 @@ def _scenarios(word: str, kind: type[Trial], args: argparse.Namespace) -> list[T
 
 
 def _draw(seed: int, args: argparse.Namespace) -> Trial:
+    if args.topologies:
+        return topology_walk_of(seed)
+    drawn = _draw_without_tls(seed, args)
+    return drawn if args.no_tls else with_tls(drawn, seed)
+
+
+def _draw_without_tls(seed: int, args: argparse.Namespace) -> Trial:
     if args.brief or args.sites:
         return brief_scenario_of(seed) if args.brief else site_scenario_of(seed)
     if args.walk:
         return walk_of(seed, args.tiers)
-    if args.topologies:
-        return topology_walk_of(seed)
     scenario = _as_requested(with_surroundings(scenario_of(seed)), args)
     if args.readiness:
         return with_mistake(scenario)

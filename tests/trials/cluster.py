@@ -151,15 +151,19 @@ class Cluster:
         grants = (*flavour.grants, *(flavour.healing_grants if self.can_be_rebuilt else ()))
         self[name].start()
         self[name].check_binlogs()
-        self[name].execute(
-            *account_statements(self.accounts, grants, flavour.reads, table=MARIADB.account_table)
-        )
+        self._create_accounts(name, grants, table=MARIADB.account_table)
         if self.scenario.privileged:
             account = self.privileged_account
             grant = f"GRANT ALL PRIVILEGES ON *.* TO {account.user} IDENTIFIED BY '{account.password}'"
             self[name].execute("SET sql_log_bin = 0", grant)
         if name != self.master:
             self.set_read_only(name, read_only=True)
+
+    def _create_accounts(self, name: str, grants: Iterable[str], *, table: str = "") -> None:
+        statements = account_statements(self.accounts, grants, self.flavour.reads, table=table)
+        if self.scenario.tls:  # trials share a node, which by default uses TLS where it is required
+            statements.append(f"ALTER USER {self.accounts.orchestray.user} REQUIRE SSL")
+        self[name].execute(*statements)
 
     # Changes
 

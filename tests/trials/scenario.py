@@ -197,6 +197,8 @@ class Scenario:
     """In a readiness trial, what happens to an account before the fault."""
     privileged: bool = False
     """The application's account has ``ALL PRIVILEGES``, so MariaDB's ``read_only`` does not stop it."""
+    tls: bool = False
+    """The node's account requires TLS."""
 
     @property
     def is_routed(self) -> bool:
@@ -276,6 +278,7 @@ class Scenario:
                 not replica.acknowledges
             )
         yield "privileged account" * self.privileged
+        yield "TLS" * self.tls
         yield self.mistake
         yield from self.surroundings.phrases()
         for event in self.history:

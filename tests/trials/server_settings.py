@@ -16,6 +16,7 @@ from pymysql.cursors import DictCursor
 
 from services.sandbox.binaries import Mysqld, cache_directory
 from services.sandbox.server import QUERY_SECONDS, MySQLServer
+from tests.support.hosts.certificates import Authority
 from tests.trials.scenario import Scenario
 
 _SESSION_DEFAULTS = {
@@ -58,6 +59,9 @@ class TrialServer(MySQLServer):
     def configure(self, scenario: Scenario) -> None:
         self._scenario = scenario
         surroundings, is_mariadb = scenario.surroundings, scenario.flavour == "mariadb"
+        if scenario.tls:
+            files = Authority(self.folder / "tls").files(self.host)
+            self.options |= {"ssl-cert": str(files.certificate), "ssl-key": str(files.key)}
         if surroundings.session_defaults:
             script = self.folder / "init.sql"  # MySQL has no option for this variable
             script.write_text("SET GLOBAL sql_safe_updates = 1;\n")

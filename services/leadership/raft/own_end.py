@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import astuple, replace
 
 from services.host.clock import boottime
+from services.host.tls_errors import isolate_errors
 from services.leadership.raft.admission import (
     PROTOCOL,
     AnnouncedStatus,
@@ -108,6 +109,7 @@ def tls_contexts(files: TlsFiles | None) -> tuple[ssl.SSLContext | None, ssl.SSL
         return None, None
     contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     for context in contexts:
+        isolate_errors(context)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED

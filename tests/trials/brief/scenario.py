@@ -66,6 +66,7 @@ class BriefScenario:
     rate: int = 10
     """The crowd's new clients per second."""
     route: Literal["haproxy", "every server"] = "every server"
+    tls: bool = False
 
     @property
     def restarts_node(self) -> bool:
@@ -82,10 +83,13 @@ class BriefScenario:
             fault=Fault.KILL,
             policy=f"lossless.{self.last_replica}",
             surroundings=Surroundings(stock_reconnect=True, report_host=False),
+            tls=self.tls,
         )
 
     def __str__(self) -> str:
-        servers = f"{self.flavour}, {len(self.replicas) + 1} servers, {self.last_replica}"
+        servers = (
+            f"{self.flavour}, {len(self.replicas) + 1} servers, {self.last_replica}" + ", TLS" * self.tls
+        )
         return "; ".join([servers, f"{self.rate}/s to {self.route}", *map(str, self.faults)])
 
 

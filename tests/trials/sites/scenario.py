@@ -34,6 +34,7 @@ class SiteScenario:
     seconds: int = 10
     """How long a mishap lasts that ends by itself."""
     ignores_system_schema: bool = False
+    tls: bool = False
 
     @property
     def cluster(self) -> Scenario:
@@ -46,10 +47,11 @@ class SiteScenario:
             fault=Fault.KILL,
             performance_schema=self.flavour == "mysql",
             surroundings=Surroundings(stock_reconnect=True),
+            tls=self.tls,
         )
 
     def __str__(self) -> str:
-        servers = f"{self.flavour}, {len(self.replicas) + 1} servers, {self.durability}"
+        servers = f"{self.flavour}, {len(self.replicas) + 1} servers, {self.durability}" + ", TLS" * self.tls
         filters = ", replicate_ignore_db = mysql" * self.ignores_system_schema
         return f"{servers}{filters}; {self.mishap.value} ({self.seconds} s)"
 

@@ -8,7 +8,7 @@ import threading
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from services.sandbox.accounts import Accounts, account_statements
+from services.sandbox.accounts import Accounts
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import SandboxError
 from tests.chaos.network import Network
@@ -79,7 +79,7 @@ class OrdinarySite(Cluster):
 
     def _first_start(self, name: str) -> None:
         self[name].start()
-        self[name].execute(*account_statements(self.accounts, self.flavour.grants, self.flavour.reads))
+        self._create_accounts(name, self.flavour.grants)
         if name != MASTER:
             self.set_read_only(name, read_only=True)
 

@@ -114,6 +114,7 @@ class Walk:
             self.schema,
             "relay_log_recovery" * cluster.relay_log_recovery,
             "sync_relay_log" * self.sync_relay_log,
+            "TLS" * cluster.tls,
             ", ".join(map(str, self.steps)),
         ]
         return "; ".join(filter(None, phrases))

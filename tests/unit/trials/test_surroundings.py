@@ -25,6 +25,7 @@ from tests.trials.scenario import (
     scenario_of,
 )
 from tests.trials.surroundings import with_surroundings
+from tests.trials.tls import with_tls
 from tests.trials.verdict import Outcome, TrialVerdict, judge, with_monitoring_violations
 from tests.unit.trials import takeover_evidence as takeover
 from tests.unit.trials.failover_evidence import (
@@ -200,3 +201,11 @@ def test_harmful_monitoring_fails_a_trial(evidence: Monitoring, text: str) -> No
     verdict = with_monitoring_violations(passed, evidence)
     assert not verdict.passed
     assert verdict.violations[0].text.startswith(text)
+
+
+@pytest.mark.parametrize("flavour", ["mysql", "mariadb"])
+def test_half_of_the_seeds_use_tls_and_are_otherwise_unchanged(flavour: str) -> None:
+    plain = [scenario for scenario in SCENARIOS[:100] if scenario.flavour == flavour]
+    drawn = [with_tls(scenario, int(scenario.name)) for scenario in plain]
+    assert sum(scenario.tls for scenario in drawn) == len(drawn) / 2
+    assert [replace(scenario, tls=False) for scenario in drawn] == plain
