@@ -204,6 +204,13 @@ class RunningLeader:
         self.publishing.masters.wake()
         self._periodic.spawn(self._resume_unfinished_changes())
         self._periodic.spawn(self._audit_new_term(held.term))
+        self._periodic.spawn(self._poll_deposed_masters())
+
+    async def _poll_deposed_masters(self) -> None:
+        """Have them fenced at once, because the previous leader's locks on them end with its process."""
+        with contextlib.suppress(StoreError):
+            if deposed := await self.store.clusters.deposed_masters():
+                self.observer.changed(tuple(master.key for master in deposed))
 
     async def _audit_new_term(self, term: int) -> None:
         name = self._spec.hostname

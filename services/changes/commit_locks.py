@@ -9,18 +9,20 @@ A failover that needs its relay log releases the lock. So does the end of the le
 
 Hooks often reconfigure the old master's replication. Their statements must not wait for the lock, which waits
 for the hooks, because the new master's commits may need this replica.
+
+``deposed_locks`` keeps the same lock on a master that has been deposed.
 """
 
 from __future__ import annotations
 
 import asyncio
-import math
 import time
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 
 from services.changes.steps.blocked_replicas import waiting_stops
 from services.changes.steps.client_sessions import kill_sessions, list_clients
+from services.changes.steps.fencing import LOCK_COMMITS
 from services.model.advice import Command
 from services.model.gtid_text import format_gtids
 from services.model.keys import InstanceKey
@@ -45,6 +47,9 @@ _ROUTING_SECONDS = 10.0
 """How long clients that keep arriving prolong the lock after the hooks. Proxies need a few checks."""
 _LAPSE_SECONDS = 2.0
 """How long the lock outlasts the leader's lease, which a brief stall of the store interrupts."""
+_KEPT_LAPSE_SECONDS = 30.0
+"""The same for a deposed master, where the lock holds nothing up. The next leader can take over meanwhile."""
+_NEED_SECONDS = 0.5
 _QUERY_SECONDS = 1.5
 _FINAL_KILLS = 20
 _LOGGING_IN = frozenset({"unauthenticated user"})
@@ -59,12 +64,13 @@ class CommitLock:
         self.session, self.key = session, session.key
         self.is_held = False
         self.killed_in_switch = 0
-        self.exempt, self._login, self._lease = exempt, login, lease
+        self.exempt, self._login, self.lease = exempt, login, lease
+        self.watched_since = time.monotonic()
         self._at_switch: Row | None = None
-        self._writers: set[str] = set()
+        self._writers: dict[str, float] = {}  # the time of each user's last attempt
         self._connected: set[str] = set()
-        self._attempted_at = -math.inf
         self._watching: asyncio.Task[None] | None = None
+        self._keeping: asyncio.Task[None] | None = None
 
     def watch(self, state: Row, killed: Collection[Process]) -> None:
         """Start killing writers. ``state`` is the row of STATE_QUERY after the server's last commit."""
@@ -72,14 +78,49 @@ class CommitLock:
         self._connected |= {client.user for client in killed}
         self._watching = asyncio.ensure_future(self._watch())
 
+    def keep(
+        self,
+        is_needed: Callable[[], Awaitable[bool]],
+        *,
+        on_writers: Callable[[], None],
+        on_lost: Callable[[], None],
+    ) -> None:
+        """Kill writers, and hold the lock while it is needed. Each ``on_`` callback runs at most once."""
+        if self._watching is None:
+            self.watched_since, self._watching = time.monotonic(), asyncio.ensure_future(self._watch())
+        self._keeping = asyncio.ensure_future(self._keep(is_needed, on_writers, on_lost))
+
+    @property
+    def is_kept(self) -> bool:
+        return self._keeping is not None
+
+    async def _keep(
+        self,
+        is_needed: Callable[[], Awaitable[bool]],
+        on_writers: Callable[[], None],
+        on_lost: Callable[[], None],
+    ) -> None:
+        assert self._watching is not None
+        is_reported = False
+        while not (await asyncio.wait({self._watching}, timeout=_NEED_SECONDS))[0]:
+            if self._writers and not is_reported:
+                is_reported = True
+                on_writers()
+            if not await is_needed():
+                await self.release()
+                return
+        on_lost()
+
     async def _watch(self) -> None:
         leased_at = time.monotonic()
-        while time.monotonic() - leased_at < _LAPSE_SECONDS and not self.session.closed:
+        while not self.session.closed:
+            if time.monotonic() - leased_at > (_KEPT_LAPSE_SECONDS if self.is_kept else _LAPSE_SECONDS):
+                break
             await asyncio.sleep(_WATCH_SECONDS)
             with suppress(MySQLError, LeaseEndedError):
                 await self._kill_writers()
                 await self._let_replication_change()
-            if self._lease.remaining_seconds() > 0:
+            if self.lease.remaining_seconds() > 0:
                 leased_at = time.monotonic()
         self.is_held = False
         self.session.abort()
@@ -90,8 +131,7 @@ class CommitLock:
         self._connected |= {client.user for client in clients}
         blocked = (client for client in clients if client.waits_for_read_lock)
         if waiting := [client for client in blocked if not changes_replication(client.statement)]:
-            self._attempted_at = time.monotonic()
-            self._writers |= {client.user for client in waiting}
+            self._writers |= dict.fromkeys((client.user for client in waiting), time.monotonic())
             await kill_sessions(self.session, waiting, step=_STEP)
         return bool(waiting)
 
@@ -106,7 +146,11 @@ class CommitLock:
         # gtid_slave_pos is stored in a table. The moment without the lock is safe only if no writer uses it.
         is_needed = any(changes_replication(process.statement) for process in blocked)
         if is_needed and self.is_held and not self._has_writers():
-            await self.session.read_all("UNLOCK TABLES", "FLUSH TABLES WITH READ LOCK")
+            try:
+                await self.session.read_all("UNLOCK TABLES", LOCK_COMMITS)
+            except StatementError:
+                self.session.abort()  # the lock is gone
+                raise
 
     async def finish(self) -> str:
         """Release the lock once clients have left. Return what the server wrote since the switch, or ""."""
@@ -114,7 +158,7 @@ class CommitLock:
         with suppress(MySQLError, LeaseEndedError):
             await self._kill_writers()
         while self.is_held and self._has_writers() and time.monotonic() < deadline:
-            quiet_at = self._attempted_at + _QUIET_SECONDS
+            quiet_at = max(self._writers.values()) + _QUIET_SECONDS
             await asyncio.sleep(min(quiet_at, deadline) - time.monotonic())
         is_still_routed = self._has_writers()
         try:
@@ -126,7 +170,11 @@ class CommitLock:
             await self.release()
 
     def _has_writers(self) -> bool:
-        return time.monotonic() - self._attempted_at < _QUIET_SECONDS
+        return bool(self.writers_within(_QUIET_SECONDS))
+
+    def writers_within(self, seconds: float) -> tuple[str, ...]:
+        """Return the users who have tried to write in the last ``seconds``."""
+        return tuple(sorted(user for user, at in self._writers.items() if time.monotonic() - at < seconds))
 
     async def release(self) -> None:
         """Release the lock at once. Later writes are not reported: the server may be the master again."""
@@ -134,9 +182,13 @@ class CommitLock:
         try:
             await self.unlock()
         finally:
-            if self._watching is not None:
-                self._watching.cancel()
+            self.stop_watching()
             await self.session.close()
+
+    def stop_watching(self) -> None:
+        for task in (self._watching, self._keeping):
+            if task is not None and task is not asyncio.current_task():
+                task.cancel()
 
     async def unlock(self) -> None:
         if not self.is_held:
@@ -175,7 +227,7 @@ class CommitLock:
         """Name the accounts as precisely as possible. The binary log does not record them."""
         exempt = self.exempt.users
         for users, text in (
-            (self._writers, "writes were attempted by"),
+            (set(self._writers), "writes were attempted by"),
             (
                 self._connected - _LOGGING_IN if exempt is None else self._connected & exempt,
                 "connected accounts:",
@@ -201,8 +253,18 @@ class CommitLocks:
         lock = self._locks[key] = CommitLock(session, exempt, login, lease)
         return lock
 
+    def adopt(self, lock: CommitLock) -> None:
+        """Register a lock that is held. An earlier one on that server is dropped, as it protects nothing."""
+        if (earlier := self._locks.get(lock.key, lock)) is not lock:
+            earlier.stop_watching()
+            earlier.session.abort()
+        self._locks[lock.key] = lock
+
+    def held(self, key: InstanceKey) -> CommitLock | None:
+        return self._locks[key] if self.is_held(key) else None
+
     def is_held(self, key: InstanceKey) -> bool:
-        return key in self._locks and self._locks[key].is_held
+        return key in self._locks and self._locks[key].is_held and not self._locks[key].session.closed
 
     async def finish(self, lock: CommitLock) -> str:
         """Call `CommitLock.finish`, unless the lock has been released."""

@@ -12,6 +12,7 @@ from typing import Protocol
 
 from services.changes.client_traffic import WITHOUT_PROXY, Clients
 from services.changes.commit_locks import CommitLock, CommitLocks
+from services.changes.deposed_locks import DeposedLocks
 from services.changes.journal.recovery_record import RecoveryRecord
 from services.changes.journal.saved_state import BEFORE_KIND, state_to_json
 from services.changes.sessions import Sessions
@@ -201,6 +202,8 @@ class Environment:
     clients: Clients = WITHOUT_PROXY
     announce_writer: Callable[[WriterChange], None] = lambda _change: None
     commit_locks: CommitLocks = field(default_factory=CommitLocks)
+    deposed_locks: DeposedLocks | None = None
+    """None outside a registered change, because only the store shows when such a lock must end."""
     cluster_id: str = ""
     is_managed: bool = False
     """Whether the cluster has a ``DurabilityPolicy``."""

@@ -11,6 +11,7 @@ from typing import NoReturn, cast
 from services.changes.change import ChangeObserver
 from services.changes.client_traffic import Clients
 from services.changes.commit_locks import CommitLocks
+from services.changes.deposed_locks import DeposedLocks
 from services.changes.environment import ClusterStore, Environment, Journal
 from services.changes.failed_reconnects import tag_failed_reconnect
 from services.changes.open_restarts import OpenRestarts
@@ -198,6 +199,7 @@ class Environments:
     observer: ChangeObserver
     clients: Clients
     commit_locks: CommitLocks
+    deposed_locks: DeposedLocks
     standby: StandbyConnections
     restarts: OpenRestarts
 
@@ -258,6 +260,7 @@ class Environments:
             clients=self.clients,
             announce_writer=self.observer.announce_writer,
             commit_locks=self.commit_locks,
+            deposed_locks=self.deposed_locks,
             cluster_id=entry.cluster_id,
             is_managed=durability_policy(settings).is_managed,
             detach_lost=settings.DetachLostReplicasAfterMasterFailover,

@@ -10,7 +10,8 @@ Each stage follows this order, so that the plan can be resumed after a crash:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 
 from services.changes.environment import Environment
@@ -21,7 +22,7 @@ from services.model.records.recoveries import JournalEntry, JournalPhase
 from services.mysql.errors import ConnectError, LostError, MySQLError
 from services.planning.plan import Step, stages_of
 from services.planning.rollback import plan_rollback
-from services.planning.step_kinds import FENCING, NOT_REPEATED, REPLACING_DATA, StepKind
+from services.planning.step_kinds import FENCING, MOVING, NOT_REPEATED, REPLACING_DATA, StepKind
 from services.planning.timing import Timing
 
 ALL_ACTIONS = load_actions()
@@ -36,6 +37,29 @@ _RETRIED_AT_THE_END = frozenset({StepKind.FORGET_SOURCE, StepKind.ATTACH_EXTERNA
 """A new master often stalls when its clients arrive, and nothing else would correct its channels later."""
 _NEED_COMMITS = frozenset({StepKind.DRAIN, StepKind.FETCH_MISSING, StepKind.MAKE_WRITABLE})
 """The steps of a promotion for which a takeover's lock on the server must be released."""
+_WRITE_TABLES = frozenset(
+    {
+        *MOVING,
+        StepKind.REJOIN,
+        StepKind.FOLLOW,
+        StepKind.REPOINT,
+        StepKind.USE_GTID,
+        StepKind.START_REPLICATION,
+        StepKind.RESTART_APPLIER,
+        StepKind.EXECUTE_RETRIEVED,
+        StepKind.REFETCH_RELAY_LOG,
+        StepKind.SKIP_TRANSACTION,
+        StepKind.ATTACH_EXTERNAL,
+        StepKind.DETACH_EXTERNAL,
+        StepKind.FORGET_ERRANT,
+        StepKind.INJECT_EMPTY,
+        StepKind.RECONCILE_MEMORY,
+        StepKind.DISABLE_EVENTS,
+        StepKind.UNDO_TRANSACTIONS,
+        StepKind.RESET_POSITION,
+    }
+)
+"""The steps that would wait for the lock on a deposed master. ``gtid_slave_pos`` is a table too."""
 _MAX_REPORTED_STEPS = 5
 
 
@@ -101,7 +125,23 @@ class Executor:
 
     async def _run_step(self, step: Step) -> None:
         with self._env.record.running(step):
-            await self._run_action(step)
+            async with self._deposed_lock_for(step):
+                await self._run_action(step)
+
+    @asynccontextmanager
+    async def _deposed_lock_for(self, step: Step) -> AsyncIterator[None]:
+        env, key = self._env, step.instance
+        if env.deposed_locks is not None and step.kind in _WRITE_TABLES:
+            async with env.deposed_locks.lifted(key) as writers:
+                if writers:
+                    users = ", ".join(writers)
+                    await env.journal.note(f"{key} is unlocked, although {users} still tried to write to it")
+                yield
+            return
+        if env.deposed_locks is not None and step.kind is StepKind.COPY_DATA:
+            # Polls take no lock during a rebuild, because its script writes once the server has restarted.
+            await env.deposed_locks.hold(key, env.login, env.lease)
+        yield
 
     async def _run_action(self, step: Step) -> None:
         action, env = ALL_ACTIONS[step.kind], self._env

@@ -30,6 +30,7 @@ from services.changes.cluster_locks import ClusterLock, ClusterLocks
 from services.changes.cluster_states import ClusterStates, State
 from services.changes.cluster_view import ClusterView
 from services.changes.commit_locks import CommitLocks
+from services.changes.deposed_locks import DeposedLocks
 from services.changes.environment import Environment
 from services.changes.environments import Environments
 from services.changes.errors import ChangeInterruptedError, ChangeRefusedError
@@ -105,11 +106,18 @@ class ChangeRunner:
         self._settings = settings
         self.hostname, self._token = node
         self.commit_locks = CommitLocks()
+        self.deposed_locks = DeposedLocks(
+            self.commit_locks,
+            deposed=self._read_deposed,
+            is_changing=lambda cluster_id: cluster_id in self._active,
+            report=lambda key, text: observer.event("deposed", text, key, ""),
+            poll=lambda key: observer.changed((key,)),
+        )
         self.follow_ups = TaskSet()
         """Work that outlasts its change. It is not journalled, and ends with the term."""
         self.standby, self.restarts = StandbyConnections(), OpenRestarts(store)
         self._environments = Environments(
-            store, observer, clients, self.commit_locks, self.standby, self.restarts
+            store, observer, clients, self.commit_locks, self.deposed_locks, self.standby, self.restarts
         )
         self._active: dict[str, ActiveChange] = {}
         self._changed_at: dict[str, float] = {}  # by cluster id
@@ -131,9 +139,12 @@ class ChangeRunner:
     async def deposed_masters(self) -> frozenset[InstanceKey]:
         """Read the deposed masters from the store. Raises ChangeRefusedError if the store fails."""
         try:
-            return frozenset(deposed.key for deposed in await self.store.clusters.deposed_masters())
+            return await self._read_deposed()
         except StoreError as error:
             raise ChangeRefusedError(f"nothing was done: {error}") from None
+
+    async def _read_deposed(self) -> frozenset[InstanceKey]:
+        return frozenset(deposed.key for deposed in await self.store.clusters.deposed_masters())
 
     def elected(self, earlier_for: float) -> None:
         """Start a term. A hung server may run an earlier term's statements for ``earlier_for`` seconds."""

@@ -125,7 +125,14 @@ class ReturningServers:
             compare = partial(record_differences, self._store, self._observer, credentials, instance)
             make_room = partial(self._waits.make_room_for_fence, instance, lease=lease)
             message = await fence_deposed(
-                instance, credentials, lease, self._store, examine, compare=compare, make_room=make_room
+                instance,
+                credentials,
+                lease,
+                self._store,
+                examine,
+                compare=compare,
+                make_room=make_room,
+                locks=self._runner.deposed_locks,
             )
         finally:
             self._fencing.discard(key)
@@ -277,6 +284,7 @@ class ReturningServers:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable and not mismatch:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
+            pauses += await self._pause_for_writers(server, master)
             if policy == "rebuild" and not pauses and await self._copy_after_failed_rewind(server, lease):
                 return True
             if master.leftover_source == server.key:  # a rejoin or rebuild would remove that channel
@@ -308,6 +316,15 @@ class ReturningServers:
         )
         await self._record_decline(server, why)
         return False
+
+    async def _pause_for_writers(self, server: Instance, master: Instance) -> list[str]:
+        """Keep a server deposed while only its lock stops privileged clients from writing to it."""
+        if not (users := await self._runner.deposed_locks.recent_writers(server.key)):
+            return []
+        return [
+            f"clients of {', '.join(users)} keep trying to write to it, which read_only does not prevent: "
+            f"first stop them, or route them to {master.key}"
+        ]
 
     async def _copy_after_failed_rewind(self, server: Instance, lease: LeaderLease) -> bool:
         approved = await self._rebuilds.approval_of_failed_rewind(server) if server.is_half_rewound else ""

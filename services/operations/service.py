@@ -155,7 +155,7 @@ class OperationService:
         """
         runner, recovery, lock = self._runner, run.recovery, run.env.state.commit_lock
         await runner.hooks.wait_for(recovery.uid)
-        if lock is None or not (error := await runner.commit_locks.finish(lock)):
+        if lock is None or not (error := await runner.deposed_locks.finish_takeover(lock)):
             return ""
         runner.observer.event("operation", error, lock.key, recovery.analysis_entry.cluster_name)
         runner.observer.changed((lock.key,))

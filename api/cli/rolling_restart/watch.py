@@ -13,6 +13,7 @@ from api.cli.client.options import ClientError
 from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
 from services.model.durability_policy import STOPPING
 from services.model.server_runs import is_same_run
+from services.model.topology.aliases import ROLLING_RESTART
 
 _DOWNTIME_SECONDS = 60
 _RENEWAL_SECONDS = 20.0
@@ -27,7 +28,7 @@ class MasterFailedError(ClientError):
 class Watch:
     def __init__(self, api: ClusterApi, master: Server, timeout: float) -> None:
         self.master, self._api, self._timeout = master, api, timeout
-        self.reason = f"rolling-restart {secrets.token_hex(3)}"
+        self.reason = f"{ROLLING_RESTART} {secrets.token_hex(3)}"
         """The reason of this job's downtimes, which tells them from those of a second job."""
         self._held: Server | None = None
         self._renewed_at = -math.inf

@@ -44,6 +44,7 @@ from services.mysql.errors import ConnectError, StatementError, advice_for
 from services.mysql.polling.poll_queries import SEMI_SYNC_VARIABLES
 from services.mysql.session import FencedSession
 
+LOCK_COMMITS = "FLUSH TABLES WITH READ LOCK"
 _MAX_LISTED = 10
 
 _ATTEMPTS = 3
@@ -74,12 +75,34 @@ async def fence(session: FencedSession, *, step: str, timeout: float = 1.5) -> N
     await kill_client_sessions(session, step=step)
 
 
+async def lock_commits(
+    session: FencedSession, helper: FencedSession | None, *, step: str, timeout: float
+) -> None:
+    """Try once to take a global read lock, which waits for the same sessions as the SET, and ends them alike.
+
+    That is done in ``helper``, or else in a second session. May raise the same errors as ``act``.
+    """
+    async with aclosing(_Unblocker(session, step, timeout, helper)) as unblocker:
+
+        async def lock() -> None:
+            await session.act(LOCK_COMMITS, step=step, timeout=timeout)
+
+        pending_lock = asyncio.ensure_future(lock())
+        try:
+            await unblocker.unblock(pending_lock)
+            await pending_lock
+        finally:
+            pending_lock.cancel()
+
+
 class _Unblocker:
     """Kills the connections and releases the commits that block the SET, in a second session."""
 
-    def __init__(self, session: FencedSession, step: str, timeout: float) -> None:
+    def __init__(
+        self, session: FencedSession, step: str, timeout: float, lent: FencedSession | None = None
+    ) -> None:
         self._session, self._step, self._timeout = session, step, timeout
-        self._second: FencedSession | None = None
+        self._second = self._lent = lent
         self.killed: set[int] = set()
 
     async def unblock(self, pending_set: asyncio.Task[None]) -> None:
@@ -118,7 +141,7 @@ class _Unblocker:
         return self._second
 
     async def aclose(self) -> None:
-        if self._second is not None:
+        if self._second is not None and self._second is not self._lent:
             await self._second.close()
 
 

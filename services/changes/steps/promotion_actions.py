@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from functools import partial
 
 from services.changes.environment import Environment
@@ -182,7 +183,12 @@ async def fence_and_read(step: Step, env: Environment, session: FencedSession) -
     )
     semi_sync = await session.read(SEMI_SYNC_VARIABLES)
     await env.save_prior_state(apply_semi_sync(was, semi_sync, status=()), step)
-    await fence(session, step=str(step.number))
+    async with (
+        env.deposed_locks.around_fence(session.key, env.login, env.lease, session, cluster_id=env.cluster_id)
+        if env.deposed_locks is not None
+        else nullcontext()
+    ):
+        await fence(session, step=str(step.number))
     for finding in await read_only_warnings(session):
         await env.journal.note(f"{step.instance}: {finding}")
     return await executed_on(session)

@@ -28,7 +28,7 @@ from services.changes.step_errors import RecoveryInterruptedError, StepFailedErr
 from services.changes.steps.actions import implements
 from services.changes.steps.blocking_sessions import blocking_sessions, format_blockers
 from services.changes.steps.client_sessions import kill_sessions, list_clients
-from services.changes.steps.fencing import exempt_accounts_on
+from services.changes.steps.fencing import LOCK_COMMITS, exempt_accounts_on
 from services.changes.steps.following import set_start_position
 from services.changes.steps.promotion_actions import apply_semi_sync_source, semi_sync_source
 from services.changes.steps.takeover_checks import (
@@ -269,9 +269,7 @@ async def _kill_privileged(step: Step, old: FencedSession, lock: CommitLock) -> 
 async def _take_lock(step: Step, env: Environment, old: FencedSession, lock: CommitLock) -> Row | None:
     """Return the row of STATE_QUERY under the lock, or None if our account may not take it."""
     try:
-        (state,) = await _block_writes(
-            step, env, (lock.session, old), "FLUSH TABLES WITH READ LOCK", STATE_QUERY
-        )
+        (state,) = await _block_writes(step, env, (lock.session, old), LOCK_COMMITS, STATE_QUERY)
     except StatementError as error:
         if error.errno != _NEEDS_PRIVILEGE:  # the preflight has refused this where it matters
             raise

@@ -34,6 +34,7 @@ async def restore_writes(step: Step, env: Environment) -> None:
     session, before = await env.sessions.on(step.instance), env.state.before[step.instance]
     if before.semi_sync_master_enabled:  # fencing or a restart may have disabled it
         await restore_semi_sync_source(step, env)
+    await env.commit_locks.release(step.instance)
     if not before.read_only:
         if await session.is_read_only():
             if why := await env.cluster.why_not_reopen(step.instance):

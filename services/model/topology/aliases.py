@@ -24,6 +24,8 @@ from services.model.topology.ancestry import TreeNode
 
 LOST_IN_RECOVERY = "lost-in-recovery"
 """The downtime reason of servers that a recovery left behind. Such servers suggest no alias."""
+ROLLING_RESTART = "rolling-restart"
+"""How the reason of a rolling restart's downtime begins."""
 REBUILDING = "rebuild-incomplete"
 """The downtime reason of a server until its rebuild has succeeded. Such servers suggest no alias either."""
 

@@ -17,6 +17,7 @@ from typing import Any
 from unittest.mock import patch
 
 from services.changes import environment, operation_run, saved_transactions
+from services.changes.deposed_locks import DeposedLocks
 from services.changes.executor import ALL_ACTIONS
 from services.changes.failover import deposed
 from services.changes.preflight import Forecast
@@ -105,6 +106,7 @@ def simulated_io(clock: Clock, steps: WalkSteps, copies: Copies) -> Iterator[Non
         (Sessions, "check_server", check_server),
         (lost_servers, "was_shut_down_cleanly", _returning(False)),
         (deposed, "fence", Session.fence),
+        (DeposedLocks, "take", _returning(None)),
         (deposed, "read_only_warnings", _returning(())),
         (environment, "read_account", _returning(None)),
         (old_connections, "list_connections", _returning({})),
