@@ -44,6 +44,7 @@ class NodeAccount:
                 host = matched if server is found.master else host
         self._having = {key for key in hosts if host in hosts[key]}
         self._is_everywhere = len(self._having) == len(hosts)
+        self.user = self._login.user
         self.name = f"{quoted_text(self._login.user)}@{quoted_text(host)}"
         self._servers, self._query = found.servers, query
         if not (self._is_everywhere or self._login.password):

@@ -7,6 +7,7 @@ import socket
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from api.cli.setup.options import Options
@@ -14,9 +15,11 @@ from api.cli.setup.terminal import SetupError, ask, ask_secret, has_terminal, sa
 from services.config import FrozenMap, Secret, Settings
 from services.config.credentials import read_credentials
 from services.model.addresses import is_allowed
-from services.model.instance import CheckOutcome
+from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
+from services.mysql.clients.exempt_accounts import ExemptAccount, read_exempt_accounts
 from services.mysql.connection import Connection, Row
+from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, secret_statement
 from services.mysql.login import TlsFiles
 from services.policies.logins import login
@@ -53,6 +56,16 @@ class Administrator:
     def read(self, key: InstanceKey, query: str) -> list[Row]:
         """Raises MySQLError."""
         return asyncio.run(self._query(key, query))[-1]
+
+    def exempt_accounts(self, server: Instance) -> tuple[ExemptAccount, ...]:
+        """Return the accounts that can write despite read_only. Raises MySQLError or SetupError."""
+        if not server.is_mariadb:
+            return ()
+        query = partial(self._query, server.key)
+        exempt = asyncio.run(read_exempt_accounts(dialect_for(server.version), query))
+        if exempt.missing_grant:
+            raise SetupError(f"on {server.key}, {exempt.warning}")
+        return exempt.accounts
 
     def run(self, key: InstanceKey, statements: Iterable[str], *, has_secret: bool = False) -> None:
         """Send the statements together, so that the server completes them even if this process dies."""

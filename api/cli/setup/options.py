@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PACKAGED_CONFIG = Path("/etc/orchestray/orchestray.conf.json")
+NO_ADMINISTRATORS = "none"
 
 
 @dataclass(slots=True)
@@ -29,6 +30,8 @@ class Options:
     yes: bool
     on_last_replica_lost: str
     replication_password_file: Path | None
+    administrators: list[str] | None
+    """The accounts that may go on writing despite read_only, or None while that is unanswered."""
     no_replica_writes: bool
     gtid_workload_tested: bool
     options_installed: bool
@@ -73,6 +76,13 @@ def parse(words: Sequence[str]) -> Options:
     answer(
         "--replication-password-file", type=Path, metavar="FILE", help="has that password as its only line"
     )
+    answer(
+        "--administrators",
+        type=_accounts,
+        action="extend",
+        metavar=f"USER[@HOST],…|{NO_ADMINISTRATORS}",
+        help="on MariaDB, the accounts that keep the privilege to write despite read_only",
+    )
     answer("--no-replica-writes", action="store_true", help="no application writes to a replica")
     answer("--gtid-workload-tested", action="store_true", help="no statement of the workload violates GTIDs")
     return Options(**vars(parser.parse_intermixed_args(words)))
@@ -82,6 +92,13 @@ def _name(text: str) -> str:
     if text and not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,31}", text):
         raise argparse.ArgumentTypeError("use at most 32 letters, digits, dots, dashes and underscores")
     return text
+
+
+def _accounts(text: str) -> list[str]:
+    names = [name.strip() for name in text.split(",")]
+    if not all(names):
+        raise argparse.ArgumentTypeError(f"write accounts such as dba,ops@10.0.0.%, or {NO_ADMINISTRATORS}")
+    return [] if names == [NO_ADMINISTRATORS] else names
 
 
 def _network(text: str) -> str:

@@ -11,6 +11,7 @@ from api.cli.setup.account import NodeAccount, ReplicationAccount
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
+from api.cli.setup.exempt_accounts import Revokes
 from api.cli.setup.options import Options
 from api.cli.setup.replica_checks import refuse_harm
 from api.cli.setup.terminal import SetupError, ask, ask_secret, confirm, has_terminal, say
@@ -64,7 +65,10 @@ def propose(
         ):
             config.add_for_cluster(alias, {"OnLastReplicaLost": options.on_last_replica_lost})
             plan = _read_plan(found, alias, account, config, options)
-    steps = _own_steps(split_by_server([*account.steps(), *plan.steps]), found, admin, options)
+    revokes = Revokes(found, admin, account.user, options)
+    unanswered += revokes.ask(may_ask=may_ask)
+    steps = split_by_server([*revokes.steps(), *account.steps(), *plan.steps])
+    steps = _own_steps(steps, found, admin, options)
     _refuse_gtids_for_strangers(found, steps)
     if (
         may_ask

@@ -168,6 +168,8 @@ class Remainder:
         words += ["--config", str(self._config.path)] if self._config.path != PACKAGED_CONFIG else []
         words += ["--admin-file", str(options.admin_file)] if options.admin_file else []
         words += (word for host in options.not_a_server for word in ("--not-a-server", host))
+        if options.administrators:
+            words += ["--administrators", ",".join(options.administrators)]
         words += ["--no-haproxy"] if options.no_haproxy else []
         words += ["--manual-semi-sync"] if options.manual_semi_sync else []
         return SetupStep(Action.MANUAL, text, lines=(shlex.join([*words, *flags]),))

@@ -11,6 +11,10 @@ OF_VARIABLE = {
     "relay_log_info_repository": "a replica updates a system table with each transaction",
 }
 READ_ONLY = "applications that write to this replica get error 1290"
+REVOKE = (
+    "once they reconnect, they get error 1290 on a read-only server; if SUPER is revoked, they also "
+    "cannot set global variables or name another definer"
+)
 GTID_WARNINGS = "one line in the error log for each such statement"
 GTID_CONSISTENCY = (
     "transactions that update both InnoDB and MyISAM tables fail; so do, on older versions, "

@@ -1,9 +1,14 @@
 """A DBA who runs ``orchestray setup``, and does what it leaves to a person."""
 
 import json
+import os
+import pty
 import re
+import select
 import shlex
+import signal
 import subprocess
+import time
 from collections import Counter
 from pathlib import Path
 
@@ -12,6 +17,7 @@ from services.host.ports import free_port
 from tests.integration.api.bare_clusters import STEP, execute_step
 from tests.integration.api.check_command import add_options
 from tests.support.nodes.node import ORCHESTRAY, orchestray
+from tests.support.waiting import MARGIN
 
 ADMIN_PASSWORD = "The-4dmin's;pass#word"
 _PROGRESS = re.compile(r"(127\.0\.0\.\d+:\d+|/\S+\.json): ")
@@ -27,6 +33,7 @@ class Person:
         self.answers = [
             *("--yes", "--no-replica-writes", "--gtid-workload-tested", "--on-last-replica-lost", "continue"),
             *("--replication-password-file", str(password_file)),
+            *("--administrators", "orchestray"),  # the sandbox's account, beside the node's
         ]
         for server in topology.servers:
             run_unlogged(
@@ -129,6 +136,29 @@ def _state_of(server):
     changing = re.compile(r"gtid_(executed|owned|\w+_pos|binlog_state)")
     accounts = server.query("SELECT User, Host, authentication_string FROM mysql.user ORDER BY 1, 2")
     return {name: value for name, value in variables.items() if not changing.match(name)}, accounts
+
+
+def at_terminal(words, answers):
+    """Run the command on a terminal. Return its output, once each question has come in the given order."""
+    pid, terminal = pty.fork()
+    if not pid:
+        os.execv(ORCHESTRAY, [ORCHESTRAY, *words])
+    output, pending, seen, deadline = "", list(answers), 0, time.monotonic() + 60 * MARGIN
+    try:
+        while select.select([terminal], [], [], max(0, deadline - time.monotonic()))[0]:
+            try:
+                output += os.read(terminal, 65536).decode()
+            except OSError:  # the command has ended
+                break
+            if pending and pending[0][0] in output[seen:] and output.endswith(" "):
+                seen = len(output)
+                os.write(terminal, f"{pending.pop(0)[1]}\n".encode())
+    finally:
+        os.close(terminal)
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+    assert not pending, output
+    return output
 
 
 def run_unlogged(server, *statements):

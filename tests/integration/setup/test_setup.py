@@ -1,25 +1,22 @@
 """What ``orchestray setup`` asks, refuses, writes and keeps secret."""
 
 import json
-import os
-import pty
 import select
 import signal
 import socket
 import stat
 import subprocess
-import time
 from contextlib import contextmanager
 
 import pytest
 
 from services.host.ports import free_port
 from tests.integration.api.bare_clusters import await_replication, bare_cluster, ordinary_cluster
-from tests.integration.setup.person import ADMIN_PASSWORD, Person, assert_refused, run_unlogged
+from tests.integration.setup.person import ADMIN_PASSWORD, Person, assert_refused, at_terminal, run_unlogged
 from tests.support.changes.dba_actions import execute, is_writable
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import ORCHESTRAY, orchestray
-from tests.support.waiting import MARGIN, wait_until
+from tests.support.waiting import wait_until
 
 long = pytest.mark.long
 
@@ -28,29 +25,6 @@ long = pytest.mark.long
 def person_with(binary, folder, replicas=1, **spec):
     with ordinary_cluster(binary, replicas, **spec) as cluster:
         yield Person(cluster.topology, folder)
-
-
-def at_terminal(words, answers):
-    """Run the command on a terminal. Return its output, once each question has come in the given order."""
-    pid, terminal = pty.fork()
-    if not pid:
-        os.execv(ORCHESTRAY, [ORCHESTRAY, *words])
-    output, pending, seen, deadline = "", list(answers), 0, time.monotonic() + 60 * MARGIN
-    try:
-        while select.select([terminal], [], [], max(0, deadline - time.monotonic()))[0]:
-            try:
-                output += os.read(terminal, 65536).decode()
-            except OSError:  # the command has ended
-                break
-            if pending and pending[0][0] in output[seen:] and output.endswith(" "):
-                seen = len(output)
-                os.write(terminal, f"{pending.pop(0)[1]}\n".encode())
-    finally:
-        os.close(terminal)
-        os.kill(pid, signal.SIGKILL)
-        os.waitpid(pid, 0)
-    assert not pending, output
-    return output
 
 
 def test_a_pair_is_protected_and_fails_over_with_the_written_configuration(mariadbd, make_node, tmp_path):
