@@ -64,6 +64,7 @@ from api.wire.codecs import key_to_wire
 from services.config import Settings
 from services.leadership.forwarding.client import CHALLENGE_PATH
 from services.model.request_errors import (
+    LossNotAcceptedError,
     NodeError,
     OperationRunningError,
     PlanChangedError,
@@ -235,6 +236,8 @@ async def _handle_request_error(request: Request, error: Exception) -> Response:
         body["ErrorCode"] = "unconfirmed"
     elif isinstance(error, PlanChangedError):
         body["ErrorCode"] = "plan-changed"
+    elif isinstance(error, LossNotAcceptedError):
+        body["ErrorCode"] = "needs-accept-loss"
     return json_reply(body, _STATUS_BY_ERROR.get(type(error), 500))
 
 

@@ -38,6 +38,7 @@ from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey, InvalidInstanceKeyError
 from services.model.records.recoveries import AuditEntry
 from services.model.request_errors import (
+    LossNotAcceptedError,
     NotLeaderError,
     PlanChangedError,
     RefusedError,
@@ -178,6 +179,8 @@ class LeaderActor:
         except ChangeInterruptedError as error:
             raise RequestUnconfirmedError(str(error)) from None
         except ChangeRefusedError as error:
+            if error.kind is AdviceKind.LOSS_NOT_ACCEPTED:
+                raise LossNotAcceptedError(str(error)) from None
             refusal = PlanChangedError if error.kind is AdviceKind.PLAN_CHANGED else RefusedError
             raise refusal(str(error)) from None
         if dry_run or result.instances:

@@ -75,7 +75,7 @@ _ERROR = {
         "Details": {},
         "ErrorCode": {
             "type": "string",
-            "description": "Only in some errors: plan-changed, still-running or unconfirmed.",
+            "description": "In some errors: needs-accept-loss, plan-changed, still-running or unconfirmed.",
         },
     },
     "required": ["Code", "Message", "Details"],

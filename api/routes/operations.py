@@ -242,7 +242,7 @@ def _rebuild_reply(call: Call, request: OperationRequest, result: OperationResul
         **_DRY_RUN,
         "cluster": Parameter("the alias, name or a member of the cluster that a new server is added to"),
         "confirm": Parameter("true: delete all data on the server"),
-        "accept-loss": Parameter("true: proceed even if the copy may be incomplete or may fail to start"),
+        "accept-loss": Parameter("true: proceed even if data cannot be saved, or the copy may be incomplete"),
     },
 )
 async def rebuild(call: ToCall) -> Response:
@@ -281,12 +281,20 @@ def _rewind_reply(call: Call, request: OperationRequest, result: OperationResult
     changes,
     f"{REWIND}/{_ONE}",
     reply=Enveloped(Union[str, Plan]),  # noqa: UP007
-    query={**_DRY_RUN, "confirm": Parameter("true: undo the transactions, and delete the binary logs")},
+    query={
+        **_DRY_RUN,
+        "confirm": Parameter("true: undo the transactions, and delete the binary logs"),
+        "accept-loss": Parameter("true: proceed even if the transactions cannot be saved"),
+    },
 )
 async def rewind(call: ToCall, host: str, port: str) -> Response:
     """Start undoing an old master's extra transactions and rejoining it, and return the operation's UID."""
     request = OperationRequest(
-        name=REWIND, key=call.key(host, port), force=call.flag("confirm"), by=call.owner
+        name=REWIND,
+        key=call.key(host, port),
+        force=call.flag("confirm"),
+        argument=ACCEPTS_LOSS if call.flag("accept-loss") else "",
+        by=call.owner,
     )
     return await _run_operation(call, request, _rewind_reply)
 

@@ -20,6 +20,7 @@ from services.planning.operations.kinds import OPERATION_KINDS, plan_operation
 from services.planning.operations.request import OperationPolicy, OperationRequest
 from services.planning.operations.retirement import RETIRE
 from services.planning.plan import Plan, Refusal
+from services.planning.rejoin.delete_evidence import why_rebuild_cannot_save
 from services.planning.rejoin.rebuild import REBUILD, RebuildRequest, plan_rebuild
 from services.planning.rejoin.rejoin import REJOIN
 from services.planning.rejoin.rewind import REWIND, plan_rewind
@@ -53,11 +54,25 @@ class RemedyChecker:
             return (
                 Prose(f"{command.name} (not possible now: ", self.check(why, depth + 1), ")")
                 if why
-                else command
+                else self._with_loss_note(command)
             )
 
         return Prose(
             *(check_command(part) if isinstance(part, Command) else part for part in Prose(text).parts)
+        )
+
+    def _with_loss_note(self, command: Command) -> str | Command:
+        """Say what a rebuild cannot save. The reader must add the flag, so a pasted command is safe."""
+        keys = command.server, self.family.cluster.master_key
+        server, master = map(self.topology.instances.get, keys)
+        if command.name != REBUILD or server is None or master is None:
+            return command
+        if not (why := why_rebuild_cannot_save(server, master)):
+            return command
+        return Prose(
+            replace(command, options="--confirm"),
+            f" (it cannot save all that it deletes, because {why}: dump the data that you need from "
+            f"{server.key}, then add --accept-loss)",
         )
 
     def _why_refused(self, command: Command, deposed: frozenset[InstanceKey]) -> str:

@@ -17,11 +17,13 @@ from services.config.filters import endpoint_matches
 from services.healing.failover_history import FailoverRecord, promotions_since, read_failover
 from services.healing.lost_servers import Loss, read_proof
 from services.host.times import seconds_until, utc_now
-from services.model.advice import Command
+from services.model.advice import Advice, Command
+from services.model.advice_kinds import AdviceKind
 from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
 from services.model.gtid_text import parse_gtids
+from services.model.holdings import exclude_originated_on
 from services.model.identity import identity_of
-from services.model.instance import Instance
+from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.topology.outside_readers import unpolled_replicas
 from services.model.transactions import TransactionSet
@@ -59,6 +61,7 @@ from services.planning.rejoin.delete_gate import (
 )
 from services.planning.rejoin.rebuild import REBUILD
 from services.planning.rejoin.rejoin import extra_transactions, without_relay_log
+from services.planning.rejoin.rewind import REWIND
 from services.policies.polling import login
 
 BY_POLICY = "RejoinPolicy"
@@ -105,6 +108,14 @@ class Evidence:
     """The cluster's replication user, or None if the deletion leaves the server's binary logs alone."""
 
 
+def loss_refusal(deletion: Deletion, why: str) -> ChangeRefusedError:
+    """Return the refusal of a request that ``--accept-loss`` would let proceed."""
+    name = REWIND if deletion.is_rewind else REBUILD
+    command = Command(name, deletion.target, "--confirm --accept-loss", deletion.donor)
+    way = f"to {name} it anyway, dump any data that you need, and add --accept-loss (?accept-loss=true): "
+    return ChangeRefusedError(Advice("", f"{why}; {way}", command, kind=AdviceKind.LOSS_NOT_ACCEPTED))
+
+
 class Deletions:
     """Runs the delete gate on the leader's event loop. Methods raise StoreError and ChangeRefusedError."""
 
@@ -141,10 +152,9 @@ class Deletions:
             *refused.values(),
             *(f"its extra transactions are saved in {file}" for file in evidence.files),
         ]
-        if not deletion.is_automatic and Condition.COMPLETE_COPY in refused:
-            command = Command("rebuild", deletion.target, "--confirm --accept-loss", deletion.donor)
-            reasons.append(f"to rebuild it anyway, add --accept-loss (?accept-loss=true): {command}")
-        elif evidence.uncloned and Condition.COMPLETE_COPY in refused:
+        if not deletion.is_automatic and not facts.emptied_tables:
+            raise loss_refusal(deletion, "; ".join(reasons))
+        if evidence.uncloned and Condition.COMPLETE_COPY in refused:
             raise UnclonableError("; ".join(reasons))
         if set(refused) == {Condition.NOT_PAUSED}:
             raise RebuildPausedError("; ".join(reasons))
@@ -192,6 +202,9 @@ class Deletions:
         settings = self._runner.settings_of(view)
         pauses = await self.pauses(deletion.cluster_id, target, master)
         extra = extra_transactions(target, master)
+        is_receiving = target.receiver_state is ThreadState.RUNNING
+        if is_receiving and target.cluster_name == master.cluster_name and not deletion.is_automatic:
+            extra = exclude_originated_on(extra, master, ())  # they are only newer than the master's poll
         if not deletion.has_begun:
             has_only_relay_log = extra and not extra_transactions(without_relay_log(target), master)
             pauses += manual_changes(target, master)
@@ -313,7 +326,8 @@ class Deletions:
                 share_a_connection=_share_a_connection(logs),
                 commit_groups=sum(log.dumped.commit_groups or 0 for log in logs) or None,
             )
-            facts = replace(facts, saved=wanted, writes=writes)
+            created = frozenset(name for part in parts for name in part.dumped.created_tables)
+            facts = replace(facts, saved=wanted, writes=writes, saved_tables=created)
         start = parts[0].dumped.start if len(parts) == 1 and parts[0].gtids == wanted else NO_COORDINATES
         files = tuple(str(part.path) for part in parts if part.path)
         return replace(evidence, facts=facts, files=files, start=start)
@@ -378,6 +392,7 @@ class Deletions:
         facts = replace(
             facts,
             local_tables=local_tables(target, donor),
+            is_empty=target.is_empty,
             emptied_tables=emptied_tables(target, donor),
             copy_problems=(*lacking, *problems),
         )

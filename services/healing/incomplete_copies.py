@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from textwrap import shorten
 
 from services.model.advice import Command
 from services.model.instance import Instance
@@ -14,12 +15,15 @@ from services.model.tags import (
     NEEDS_ACCEPT_LOSS,
     RETIRED,
     SKIPPED_TRANSACTION,
+    UNSAVED_DATA,
     UNVERIFIED_TABLES,
     TagTerm,
 )
 from services.mysql.catalog import read_emptied_tables
 from services.mysql.connection import Login
 from services.mysql.errors import MySQLError
+from services.planning.rejoin.delete_gate import DeleteFacts, unsaved_data
+from services.store.schema import LONGEST_NAME
 from services.store.store import Store
 
 _COPYING, _UNVERIFIED, _EMPTY_TABLES = "copying", "unverified", "empty-tables"
@@ -29,7 +33,8 @@ async def mark_incomplete(store: Store, key: InstanceKey, uncloned: tuple[str, .
     """Tag a copy as incomplete. ``uncloned`` lists the tables that it leaves empty, or is None if unknown."""
     value = _UNVERIFIED if uncloned is None else _EMPTY_TABLES if uncloned else _COPYING
     await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_COPY, value=value))
-    await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=key)
+    for name in (NEEDS_ACCEPT_LOSS, UNSAVED_DATA):
+        await store.tags.remove(TagTerm(name), key=key)
 
 
 async def mark_rewinding(store: Store, key: InstanceKey) -> None:
@@ -39,7 +44,7 @@ async def mark_rewinding(store: Store, key: InstanceKey) -> None:
 
 
 async def clear_rewinding_tags(store: Store, key: InstanceKey) -> None:
-    for name in (INCOMPLETE_REWIND, INCOMPLETE_COPY):
+    for name in (INCOMPLETE_REWIND, INCOMPLETE_COPY, UNSAVED_DATA):
         await store.tags.remove(TagTerm(name), key=key)
 
 
@@ -49,6 +54,17 @@ async def update_accept_loss_tag(store: Store, server: Instance, uncloned: tuple
         await store.tags.put(InstanceTag(key=server.key, name=NEEDS_ACCEPT_LOSS, value=""))
     elif uncloned == () and server.needs_accept_loss:
         await store.tags.remove(TagTerm(NEEDS_ACCEPT_LOSS), key=server.key)
+
+
+async def update_unsaved_data_tag(store: Store, server: Instance, facts: DeleteFacts) -> None:
+    """Tag the data that a rebuild cannot save, so that findings can name it beforehand."""
+    if facts.local_tables is None:
+        return  # the catalogs could not be read
+    why = shorten("; ".join(unsaved_data(facts).values()), LONGEST_NAME, placeholder=" …")
+    if why and why != server.unsaved_data:
+        await store.tags.put(InstanceTag(key=server.key, name=UNSAVED_DATA, value=why))
+    elif server.unsaved_data and not why:
+        await store.tags.remove(TagTerm(UNSAVED_DATA), key=server.key)
 
 
 async def clear_copying_tag(store: Store, key: InstanceKey) -> None:

@@ -24,7 +24,11 @@ from services.healing.deletions import BY_POLICY, Deletion, Deletions
 from services.healing.donors import Donors
 from services.healing.durability_keeper import DurabilityKeeper
 from services.healing.hidden_differences import record_current_readers
-from services.healing.incomplete_copies import clear_copying_tag, update_accept_loss_tag
+from services.healing.incomplete_copies import (
+    clear_copying_tag,
+    update_accept_loss_tag,
+    update_unsaved_data_tag,
+)
 from services.healing.leftover_sessions import drop_lingering_dump_threads
 from services.healing.lost_servers import find_former_cluster, find_loss
 from services.healing.rebuild_planner import RebuildPlanner, cluster_id_of_lock_key, rebuild_lock_key
@@ -150,13 +154,13 @@ class Rebuilds:
             self.donors.refuse_if_paused(planner.plan.successor, planner.view)
         await self.deletions.check_pauses(planner.deletion, planner.view)
         unchecked = await self._check_prerequisites(planner, lease)
-        if (request.force or request.plan) and not dry_run:
+        is_confirmed = bool(request.force or request.plan) and not dry_run
+        if is_confirmed:
             await self._test_unpolled_replicas(planner, lease)
-        can_save = False
         if isinstance(planner, RewindPlanner):
-            await self._precheck_rewind(planner, is_confirmed=request.force and not dry_run)
+            await self._precheck_rewind(planner, is_confirmed=is_confirmed)
         else:
-            can_save = await self._precheck_delete_gate(planner, unchecked, dry_run=dry_run)
+            await self._precheck_delete_gate(planner, unchecked, dry_run=dry_run, is_confirmed=is_confirmed)
         if dry_run:
             return OperationResult(plan=planner.plan)
         if request.plan and request.plan != planner.plan.id:
@@ -166,8 +170,6 @@ class Rebuilds:
                 f"{_WHAT_IS_DELETED[request.name]} on {key}: review it with --dry-run, then add --confirm "
                 f"(?confirm=true){f'; note that {planner.plan.warning}' if planner.plan.warning else ''}"
             )
-        if can_save and not is_automatic and not planner.deletion.accepts_loss:
-            await self._save_as_announced(planner)
         plan, change = planner.plan, _RebuildChange(self._runner, planner, self, request)
         async with self._registering:  # keeps concurrent requests from exceeding RebuildConcurrencyMax
             await self.deletions.check_pauses(planner.deletion, planner.view)
@@ -194,33 +196,27 @@ class Rebuilds:
         stated = tuple((await planner.decide(self.deletions, evidence)).stated.values())
         directory = self._runner.settings_of(planner.view).saved_transactions_directory()
         saving = f"these transactions are saved first, in {directory} on {self._runner.hostname}"
-        notes = (*planner.plan.notes, saving, *stated)
+        notes = (*planner.plan.notes, *([] if planner.why_unsaved else [saving]), *stated)
         planner.plan = replace(planner.plan, notes=notes, warning="; ".join(stated))
 
-    async def _precheck_delete_gate(self, planner: RebuildPlanner, warning: str, *, dry_run: bool) -> bool:
-        """Run the delete gate early, add its warnings to the plan, and return whether the plan saves all."""
+    async def _precheck_delete_gate(
+        self, planner: RebuildPlanner, warning: str, *, dry_run: bool, is_confirmed: bool
+    ) -> None:
+        """Run the delete gate now, so that a refusal reaches the caller. Add its warnings to the plan."""
         deletion, view, plan = planner.deletion, planner.view, planner.plan
         evidence = await self.deletions.examine(
-            deletion, view, plan.successor, planner.account, dry_run=not deletion.is_automatic
+            deletion, view, plan.successor, planner.account, dry_run=not is_confirmed
         )
         if not dry_run and (target := view.instance(planner.target)) is not None:
             await update_accept_loss_tag(self._runner.store, target, evidence.uncloned)
+            if not deletion.has_begun:
+                await update_unsaved_data_tag(self._runner.store, target, evidence.facts)
         stated = tuple((await self.deletions.decide(deletion, view, evidence)).stated.values())
         stated += (warning,) if warning else ()
         directory = self._runner.settings_of(view).saved_transactions_directory()
         note = f"the extra transactions are saved first, in {directory} on {self._runner.hostname}"
         saving = [note] if evidence.facts.saved else []
         planner.plan = replace(plan, notes=(*plan.notes, *saving, *stated), warning="; ".join(stated))
-        return bool(saving) and not evidence.facts.save_error
-
-    async def _save_as_announced(self, planner: RebuildPlanner) -> None:
-        """Save the extra transactions now. The operator has not accepted their loss, so a failure refuses."""
-        evidence = await self.deletions.examine(planner.deletion, planner.view, NO_KEY, planner.account)
-        if error := evidence.facts.save_error:
-            raise ChangeRefusedError(
-                f"the extra transactions of {planner.target} cannot be saved ({error}): correct that, or add "
-                "--accept-loss (?accept-loss=true) to delete them unsaved"
-            )
 
     async def _planner(self, request: OperationRequest, *, is_automatic: bool) -> RebuildPlanner:
         key, store, view_of = request.key, self._runner.store, partial(patient_view, self._runner.observer)

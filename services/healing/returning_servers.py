@@ -25,6 +25,7 @@ from services.healing.commit_waits import CommitWaits
 from services.healing.deletions import BY_POLICY, Deletion, RebuildPausedError, UnclonableError
 from services.healing.failbacks import confirm_failback
 from services.healing.hidden_differences import record_differences
+from services.healing.incomplete_copies import update_unsaved_data_tag
 from services.healing.lost_servers import Loss, find_former_cluster, find_loss, record_proof, was_refetched
 from services.healing.rebuilds import Rebuilds
 from services.healing.rewind_planner import NotRewindableError, SessionsRemainError
@@ -103,6 +104,8 @@ class ReturningServers:
         self._reported: dict[InstanceKey, str] = {}
         self._not_rewindable: deque[tuple[InstanceKey, str, int]] = deque(maxlen=_MAX_REMEMBERED)
         """The servers that are not examined again, each with its failover and its start time."""
+        self._examined: deque[tuple[InstanceKey, str, int]] = deque(maxlen=_MAX_REMEMBERED)
+        """The same for the servers that were checked for data that a rebuild cannot save."""
 
     async def answered(self, instance: Instance, lease: LeaderLease) -> None:
         """Fence a deposed master that is reachable again, before all else (failover rule 12)."""
@@ -309,6 +312,8 @@ class ReturningServers:
                 self._attempts.succeeded(server.key)
                 return True
         await self._report_once(advice, server.key, view.cluster.name)
+        if is_comparable and not mismatch and (purged or extra_transactions(server, master)):
+            await self._check_what_can_be_saved(server, view, loss, lease)
         why = (
             f"{policy} does not copy data"
             if policy == "auto" and is_comparable and not mismatch
@@ -325,6 +330,18 @@ class ReturningServers:
             f"clients of {', '.join(users)} keep trying to write to it, which read_only does not prevent: "
             f"first stop them, or route them to {master.key}"
         ]
+
+    async def _check_what_can_be_saved(
+        self, server: Instance, view: ClusterView, loss: Loss, lease: LeaderLease
+    ) -> None:
+        """Tag what the advised rebuild could not save. This reads every table's name, so it is done once."""
+        if (run := (server.key, loss.recovery_uid, server.started_at)) in self._examined:
+            return
+        deletion = Deletion(target=server.key, cluster_id=loss.cluster_id, is_automatic=False, loss=loss)
+        account = await self._replication_account(view, lease)
+        evidence = await self._rebuilds.deletions.examine(deletion, view, loss.master, account, dry_run=True)
+        await update_unsaved_data_tag(self._store, server, evidence.facts)
+        self._examined.append(run)
 
     async def _copy_after_failed_rewind(self, server: Instance, lease: LeaderLease) -> bool:
         approved = await self._rebuilds.approval_of_failed_rewind(server) if server.is_half_rewound else ""

@@ -7,7 +7,7 @@ from dataclasses import replace
 from services.changes.errors import ChangeRefusedError
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.rewinding import prepare_undo
-from services.healing.deletions import Deletions, Evidence
+from services.healing.deletions import Deletions, Evidence, loss_refusal
 from services.healing.failover_history import read_failover
 from services.healing.leftover_sessions import why_sessions_remain
 from services.healing.rebuild_planner import RebuildPlanner
@@ -40,6 +40,8 @@ class SessionsRemainError(ChangeRefusedError):
 class RewindPlanner(RebuildPlanner):
     undone = ""
     """The transactions, tables and rows that the rewind undoes, once `examine` has read them."""
+    why_unsaved = ""
+    """Why the transactions have no file, if the request has accepted that."""
     has_restarted = True
     _start = NO_COORDINATES
 
@@ -68,6 +70,11 @@ class RewindPlanner(RebuildPlanner):
         if not self.has_restarted:
             await self._await_killed_sessions()
         evidence = await deletions.examine(self.deletion, self.view, NO_KEY, self.account, dry_run=dry_run)
+        self.why_unsaved = ""
+        if (error := evidence.facts.save_error) and not dry_run and not self.deletion.is_automatic:
+            # The undo needs them only from the binary logs, which may be readable although the file failed.
+            self.why_unsaved = f"its extra transactions are not saved ({error})"
+            evidence = await deletions.examine(self.deletion, self.view, NO_KEY, self.account, dry_run=True)
         if evidence.facts.save_error or evidence.facts.reused:
             why = evidence.facts.save_error or "the master may have reused their GTIDs"
             raise self._refusal(f"its extra transactions cannot be saved ({why})")
@@ -99,6 +106,8 @@ class RewindPlanner(RebuildPlanner):
 
     async def decide(self, deletions: Deletions, evidence: Evidence) -> DeleteDecision:
         """Run the delete gate on the latest polls. Raises ChangeRefusedError."""
+        # No flag can override the conditions below, so the gate must not advise one.
+        evidence = replace(evidence, facts=replace(evidence.facts, accepts_loss=True))
         decision = await deletions.decide(self.deletion, self.view, evidence)
         if why := decision.stated.get(Condition.NO_REPLICAS):  # a copy would do the same harm
             raise ChangeRefusedError(f"{self.target} cannot be rewound: {why}")
@@ -106,7 +115,11 @@ class RewindPlanner(RebuildPlanner):
             decision.stated[condition] for condition in _ALWAYS_NEEDED if condition in decision.stated
         ]:
             raise self._refusal("; ".join(failed))
-        return decision
+        if not self.why_unsaved:
+            return decision
+        if not self.deletion.accepts_loss:
+            raise loss_refusal(self.deletion, self.why_unsaved)
+        return replace(decision, stated={Condition.SAVED: self.why_unsaved, **decision.stated})
 
     @property
     def _target(self) -> Instance:

@@ -153,7 +153,8 @@ class RewindRun(RebuildRun):
                 raise ChangeRefusedError("its transactions have changed since they were saved")
             verdict = await planner.decide(self._deletions, evidence)
             self._announce_plan()
-            self._summary = f"it undid {planner.undone}, saved in {', '.join(evidence.files)}"
+            saved = f"saved in {', '.join(evidence.files)}" if evidence.files else "not saved"
+            self._summary = f"it undid {planner.undone}, {saved}"
             entries = {_UNDONE_KIND: self._summary, APPROVED_KIND: approval(evidence.facts)}
             await self._executor.flush(
                 [self._env.entry(*item, phase=JournalPhase.DONE) for item in entries.items()]

@@ -56,6 +56,7 @@ class AdviceKind(StrEnum):
     NO_GROUP = "no group"
 
     PLAN_CHANGED = "plan-changed"
+    LOSS_NOT_ACCEPTED = "loss-not-accepted"
     PLANNED = "planned"
     """A step of the setup plan covers it. Its fix is safe only in the plan's order."""
 

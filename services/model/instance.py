@@ -314,6 +314,7 @@ class Instance(Value, frozen=True, kw_only=True):
     is_half_rewound: bool = False  # tagged INCOMPLETE_REWIND
     has_skipped_transaction: bool = False  # tagged SKIPPED_TRANSACTION
     unverified_tables: str = ""  # the value of the tag UNVERIFIED_TABLES
+    unsaved_data: str = ""  # the value of the tag UNSAVED_DATA
     missing_sources: str = ""  # the value of the tag MISSING_CHANNEL
     memory_loss: MemoryLoss | None = None
     login_test: LoginTest | None = None  # only on a master

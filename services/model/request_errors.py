@@ -46,6 +46,10 @@ class PlanChangedError(RefusedError):
     """Raised when a request names a plan that no longer fits the topology. Nothing was changed."""
 
 
+class LossNotAcceptedError(RefusedError):
+    """Raised when a rebuild or a rewind needs ``--accept-loss``. Nothing was changed."""
+
+
 class LoginRefusedError(RefusedError):
     """Raised when a server that was to be checked refuses orchestray's account."""
 

@@ -21,6 +21,7 @@ from services.model.records.registrations import InstanceTag
 INCOMPLETE_COPY = "incomplete-copy"
 INCOMPLETE_REWIND = "incomplete-rewind"
 NEEDS_ACCEPT_LOSS = "rebuild-needs-accept-loss"
+UNSAVED_DATA = "rebuild-cannot-save"
 SKIPPED_TRANSACTION = "differs-from-master"
 UNVERIFIED_TABLES = "unverified-tables"
 EXPOSED_READERS = "exposed-readers"
@@ -68,6 +69,13 @@ EFFECTIVE_TAGS = (
         "needs_accept_loss",
         "Its last rebuild was refused, because CLONE would leave tables empty",
         "The advised `rebuild` has `--accept-loss`",
+    ),
+    EffectiveTag(
+        UNSAVED_DATA,
+        "unsaved_data",
+        "Its last check found data that a rebuild cannot save. The value is the reason",
+        "The advice to rebuild it says so, and names `--accept-loss`",
+        empty_value="",
     ),
     EffectiveTag(
         SKIPPED_TRANSACTION,

@@ -88,11 +88,13 @@ _ENABLED_EVENTS = "SELECT 1 FROM information_schema.EVENTS WHERE STATUS = 'ENABL
 async def read_catalog(key: InstanceKey, login: Login, *, for_clone: bool) -> Catalog:
     """Read a server's catalog over a new connection. Raises MySQLError."""
     async with await Connection.open(key, login, timeout=_CONNECT_SECONDS) as connection:
-        (settings,), grants, plugins = await connection.query(
-            f"{_SETTINGS}; {SHOW_GRANTS}; {_PLUGINS}", timeout=_READ_SECONDS
+        (settings,), plugins, grants, databases = await connection.query(
+            "; ".join((_SETTINGS, _PLUGINS, *SCHEMA_QUERIES)), timeout=_READ_SECONDS
         )
+        schemas, sees_all = user_schemas(grants, databases)
         catalog = Catalog(
             key=key,
+            is_empty=sees_all and not schemas,
             engines_and_keyrings=frozenset(row["name"] for row in plugins),
             lower_case_table_names=int(settings["lower_case"]),
             max_allowed_packet=int(settings["packet"]),

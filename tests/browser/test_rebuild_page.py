@@ -31,6 +31,25 @@ def test_a_replica_is_rebuilt_from_the_page_after_confirmation(mysqld, open_page
 
 
 @pytest.mark.long
+def test_the_page_deletes_a_local_table_only_after_the_loss_is_accepted(mariadbd, open_page):
+    with self_healing_cluster(mariadbd) as cluster:
+        master, target = cluster.start_node().wait_settled(), cluster.servers[2]
+        cluster.supervise(target)
+        target.execute("SET sql_log_bin = 0", "CREATE TABLE app.notes (id INT)")
+        page = open_page(cluster, f"cluster/{master.key}/{target.host}/{target.port}")
+        page.get_by_role("button", name="Rebuild…", exact=True).click()
+        dialog = page.get_by_role("dialog")
+        expect(dialog.get_by_role("alert")).to_contain_text("app.notes")
+        dialog.get_by_role("button", name="Accept the loss…").click()
+        expect(dialog.locator(".command")).to_contain_text("--accept-loss")
+        expect(dialog).to_contain_text("app.notes")
+        assert not cluster.operations("rebuild")
+        dialog.get_by_role("button", name="Delete its data and rebuild").click()
+        expect(page.locator(".toast")).to_contain_text("is rebuilt", timeout=60_000 * MARGIN)
+        assert not target.query("SHOW TABLES FROM app LIKE 'notes'")
+
+
+@pytest.mark.long
 def test_a_rebuild_that_was_requested_elsewhere_is_shown_and_stopped(mariadbd, open_page):
     with self_healing_cluster(mariadbd) as cluster:
         master, target = cluster.start_node(RebuildProcesses=["sleep 100"]).wait_settled(), cluster.servers[2]

@@ -45,7 +45,14 @@ def _files(folder: str, *names: str) -> tuple[Path, ...]:
 
 
 _WRITE_GATE = ("write_gate", "write_gate_groups", "unfinished_work", "read_only_masters", "manual_work")
-_REBUILD = ("delete_gate", "rebuild", "rebuild_after_restore", "rebuild_donors", "saved_transactions")
+_REBUILD = (
+    "delete_gate",
+    "rebuild",
+    "rebuild_after_restore",
+    "rebuild_donors",
+    "saved_transactions",
+    "unsaved_data",
+)
 _DURABILITY = ("durability", "discarded_relay_logs", "lost_relay_logs", "unsynced_relay_logs")
 
 DEFAULT = Part("default", (_TESTS,), "(essential or not long)")

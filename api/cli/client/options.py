@@ -121,7 +121,7 @@ Usage: orchestray -c <command> [flags...]
   -P, --path <path>                path for -c api
   --dry-run                        print the plan of a command without executing it
   --end-transactions               kill the connections that block a takeover
-  --accept-loss                    fail over or rebuild even if data is lost
+  --accept-loss                    fail over, rebuild or rewind even if data is lost
   --force                          move or restart a replica even if commits then wait for semi-sync;
                                    promote a standby even if its source is writable or ahead;
                                    take over even if HAProxy does not list the successor, or the old

@@ -59,9 +59,12 @@ function PlanDialog({ action, close, open }) {
   const fields = (areTicks) => (action.fields || []).filter((field) => (field.kind === 'check') === areTicks).map((field, i) => html`<${Field} key=${field.name} field=${field} value=${values[field.name] || ''} isFirst=${i === 0 && !areTicks}
     set=${(/** @type {string} */ value) => setValues({ ...values, [field.name]: value })} />`);
   const anew = () => { setFailure(null); again(); };
+  /** It only plans again: the plan then states the loss, and must still be confirmed. @param {Error} error */
+  const acceptLoss = (error) => 'code' in error && error.code === 'needs-accept-loss'
+    && html`<button type="button" class="button danger" onClick=${() => { setValues({ ...values, 'accept-loss': 'true' }); anew(); }}>Accept the loss…</button>`;
 
-  if (failure && plan) return html`<div class="plan"><${Failed} plan=${plan} failure=${failure} /><div class="doing"><button type="button" class="button" onClick=${anew}>${action.isPlanned ? 'Plan again' : 'Back'}</button><button type="button" class="button primary" autofocus onClick=${close}>Close</button></div></div>`;
-  if (refusal) return html`<div class="plan"><${Refused} title=${action.title} why=${refusal.message} isUntouched=${true} /><div class="doing"><button type="button" class="button" onClick=${anew}>Try again</button><button type="button" class="button primary" autofocus onClick=${close}>Close</button></div></div>`;
+  if (failure && plan) return html`<div class="plan"><${Failed} plan=${plan} failure=${failure} /><div class="doing">${acceptLoss(failure)}<button type="button" class="button" onClick=${anew}>${action.isPlanned ? 'Plan again' : 'Back'}</button><button type="button" class="button primary" autofocus onClick=${close}>Close</button></div></div>`;
+  if (refusal) return html`<div class="plan"><${Refused} title=${action.title} why=${refusal.message} isUntouched=${true} /><div class="doing">${acceptLoss(refusal)}<button type="button" class="button" onClick=${anew}>Try again</button><button type="button" class="button primary" autofocus onClick=${close}>Close</button></div></div>`;
   return html`<form class=${`plan${progress ? ' running' : ''}`} onSubmit=${confirm}>
     <h2 id="plan-title">${plan?.title || action.title}</h2>
     ${isStale && html`<p class="noted tone-warn" role="status"><${Mark} name="warn" /><span>The topology has changed meanwhile, and nothing was done. ${plan ? 'This is the plan now.' : ''}</span></p>`}

@@ -89,8 +89,11 @@ function writes(server) {
     : operation({ id: 'close', group: 'data', text: 'Make read-only…', why, isDanger: isMaster, title: `Make ${name} read-only`, verb: 'Make it read-only', done: `${name} is read-only.` }, `set-read-only/${at(key)}`);
 }
 
+/** An operation that is refused if it cannot save what it deletes, until the loss is accepted. @type {typeof operation} */
+const deleting = (more, route) => operation({ ...more, routes: (values) => [`${route}${values['accept-loss'] ? '?accept-loss=true' : ''}`] }, route);
+
 /** @param {ServerState} server @returns {PlanAction} */
-const rebuild = (server) => operation({
+const rebuild = (server) => deleting({
   id: 'rebuild', group: 'data', text: 'Rebuild…', why: silent(server), isDanger: true, title: `Rebuild ${server.Name}`, verb: 'Delete its data and rebuild',
   done: `${server.Name} is rebuilt and replicates from the master.`
 }, `rebuild/${at(server.InstanceKey)}`);
@@ -98,7 +101,7 @@ const rebuild = (server) => operation({
 /** Of an old master that was left behind. @param {ServerState} server @returns {PlanAction[]} */
 const returning = ({ InstanceKey: key, Name: name, ...server }) => [
   operation({ id: 'rejoin', group: 'move', text: 'Rejoin…', why: server.IsReachable ? '' : `${name} is unreachable.`, title: `Rejoin ${name} as a replica`, verb: 'Rejoin', done: `${name} is a replica of the new master.` }, `rejoin/${at(key)}`),
-  operation({ id: 'rewind', group: 'data', text: 'Rewind…', why: server.IsReachable ? '' : `${name} is unreachable.`, isDanger: true, title: `Rewind ${name}`, verb: 'Undo its transactions and rejoin', done: `${name} is rewound and replicates from the master.` }, `rewind/${at(key)}`),
+  deleting({ id: 'rewind', group: 'data', text: 'Rewind…', why: server.IsReachable ? '' : `${name} is unreachable.`, isDanger: true, title: `Rewind ${name}`, verb: 'Undo its transactions and rejoin', done: `${name} is rewound and replicates from the master.` }, `rewind/${at(key)}`),
   {
     id: 'end-deposal', group: 'move', text: 'Stop fencing…', why: '', isDanger: true, title: `Stop fencing ${name}`, verb: 'Stop fencing',
     gist: 'It is no longer kept read-only, and leaves the cluster. Clients that still know its address can write to it.', routes: () => [`end-deposal/${at(key)}`], done: `${name} is no longer fenced.`

@@ -50,6 +50,7 @@ class DumpResult:
     start: BinlogCoordinates = NO_COORDINATES
     """Where the first of the transactions begins."""
     tables: tuple[str, ...] = ()
+    created_tables: frozenset[str] = frozenset()
 
 
 async def prepare_dump(connection: Connection, wanted: TransactionSet) -> DumpRequest:
@@ -152,6 +153,7 @@ async def dump_transactions(
         commit_groups=copier.clients.commit_groups,
         start=copier.start,
         tables=tuple(map(str, sorted(copier.tables))),
+        created_tables=frozenset(copier.created_tables),
     )
 
 

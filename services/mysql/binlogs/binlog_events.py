@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 import uuid
 from collections.abc import Callable
@@ -18,10 +19,16 @@ from services.mysql.binlogs.row_images import Cursor, read_table_name
 _MAGIC = b"\xfebin"
 _HEADER = struct.Struct("<IBI")  # timestamp, type, server id
 _END_POSITION, _BODY = 13, 19
-_ROTATE, _TABLE_MAP = 4, 19
+_QUERY, _ROTATE, _TABLE_MAP = 2, 4, 19
 _FORMAT, _GTID, _ANONYMOUS_GTID, _TAGGED_GTID, _MARIADB_GTID = 15, 33, 34, 42, 162
 _OUTSIDE_TRANSACTIONS = frozenset({3, 4, 27, 35, 41, 161, 163, 164})
 """Event types: stop, rotate, heartbeats, a file's initial GTID state, checkpoints and start of encryption."""
+_NAME = r"(`[^`]+`|[\w$]+)"
+_CREATE_TABLE = re.compile(
+    rf"\s*(?:/\*[^!M][^*]*\*/\s*)?CREATE\s+TABLE\s+(?!IF\s)(?:{_NAME}\.)?{_NAME}[\s(]", re.IGNORECASE
+)
+"""With IF NOT EXISTS, the statement is also logged for a table that already has rows."""
+_MAX_STATEMENT_START = 1024
 
 
 class TooLargeError(Exception):
@@ -36,6 +43,8 @@ class TransactionCopier:
         self.clients = ClientTracker()
         self.tables: set[TableName] = set()
         """The tables of uncompressed row events."""
+        self.created_tables: set[str] = set()
+        """Each table, as ``schema.table``, that one of the transactions has certainly created."""
         self._wanted, self._write, self._bytes_left = wanted, write, max_bytes
         self._pending, self._format = _MAGIC, b""
         self._is_copying, self._file = False, ""
@@ -73,6 +82,8 @@ class TransactionCopier:
         self.clients.feed(event)
         if kind == _TABLE_MAP:
             self.tables.add(read_table_name(Cursor(event, _BODY + 8)))
+        elif kind == _QUERY and (name := _created_table(event)):
+            self.created_tables.add(name)
         self.last_timestamp = max(self.last_timestamp, timestamp)
         data, self._pending, self._format = self._pending + self._format + event, b"", b""
         self._bytes_left -= len(data)
@@ -97,6 +108,17 @@ class TransactionCopier:
             return self._wanted.contains(GtidSet.parse(_parse_tagged_gtid(event)))
         origin, number = struct.unpack_from("<16sQ", event, _BODY + 1)
         return self._wanted.contains(GtidSet.parse(f"{origin.hex()}:{number}"))
+
+
+def _created_table(event: bytes) -> str:
+    """Return the table that a query event creates, or "" for any other or unusual statement."""
+    schema_bytes, _, status_bytes = struct.unpack_from("<BHH", event, _BODY + 8)
+    start = _BODY + 13 + status_bytes
+    text = event[start + schema_bytes + 1 :][:_MAX_STATEMENT_START].decode(errors="replace")
+    if (match := _CREATE_TABLE.match(text)) is None:
+        return ""
+    schema = match[1] or event[start : start + schema_bytes].decode(errors="replace")
+    return f"{schema.strip('`')}.{match[2].strip('`')}"
 
 
 def _parse_tagged_gtid(event: bytes) -> str:

@@ -24,6 +24,8 @@ class Catalog:
     """Tables that use a storage engine other than InnoDB."""
     knows_other_tables: bool = False
     """Whether ``other_tables`` is known to include every replicated non-InnoDB table."""
+    is_empty: bool = False
+    """Whether the server certainly has no user schema."""
     row_counts: Mapping[str, int] = field(default_factory=dict)
     """The exact size of each visible MyISAM or ARCHIVE table. It is read only where CLONE exists."""
     engines_and_keyrings: frozenset[str] = frozenset()

@@ -8,18 +8,21 @@ from dataclasses import replace
 from services.cluster_record.lost_data import describe_data_loss, parse_gtids_for, transactions_on
 from services.cluster_record.reused_gtids import orphaned_transactions, purged_on
 from services.model.durability_policy import is_excluded_from_automation, is_master_in_service
+from services.model.gtid_text import format_gtids
 from services.model.holdings import authored_by
+from services.model.identity import identity_of
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import MemberState
 from services.model.records.departure import DepartureCause
-from services.model.rejoin_state import is_refused_by_source, needs_purged_logs
+from services.model.rejoin_state import is_refused_by_source, needs_purged_logs, why_not_comparable
 from services.model.server_runs import is_same_run
 from services.model.topology.aliases import REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.frozen_cluster import FrozenCluster, acknowledges
-from services.planning.rejoin.delete_gate import DeleteFacts
+from services.planning.rejoin.delete_gate import HAS_BINLOG_FILTER, DeleteFacts
+from services.planning.rejoin.rejoin import extra_transactions
 from services.planning.semi_sync.commit_holders import (
     clients_of,
     has_reached_position,
@@ -218,6 +221,20 @@ def special_replica_reasons(server: Instance) -> list[str]:
     is_stopped = server.is_replica and server.applier_state is ThreadState.STOPPED
     is_special = server.sql_delay_seconds or server.has_replication_filters or is_stopped
     return ["a delayed, filtered or stopped replica is rebuilt only on request"] if is_special else []
+
+
+def why_rebuild_cannot_save(server: Instance, master: Instance) -> str:
+    """Return why a rebuild would delete data unsaved, as far as polls and the last check show, or ""."""
+    if server.key == master.key or why_not_comparable(server, master):
+        return ""
+    if server.unsaved_data:
+        return server.unsaved_data
+    if not identity_of(server).executed & identity_of(master).executed:
+        return ""  # it is probably new or reinstalled, and only its catalog shows whether it is empty
+    if server.binlog_filters:
+        return HAS_BINLOG_FILTER
+    gone = extra_transactions(server, master) & purged_on(server)
+    return f"its binary logs no longer contain {format_gtids(gone)}" if gone else ""
 
 
 def shares_origin(facts: DeleteFacts, server: Instance, master: Instance) -> bool:

@@ -6,7 +6,7 @@ Every condition needs positive evidence, so the default of each field of `Delete
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from services.model.advice import Command
@@ -20,6 +20,7 @@ _TOLERANCE_SECONDS = 1.0
 """The tolerance for comparing times, because binary logs and the store record whole seconds."""
 MAX_WAITING_GROUPS = 3
 """On MariaDB, one group commit waits for its acknowledgement, one is written behind it, and one is queued."""
+HAS_BINLOG_FILTER = "it has a binary log filter, so it may have data that was never replicated"
 _MAX_LISTED = 5
 _CONNECTION_DOUBTS = {
     False: "",
@@ -98,6 +99,10 @@ class DeleteFacts:
 
     local_tables: tuple[str, ...] | None = None
     """Tables that the server has and the donor lacks."""
+    saved_tables: frozenset[str] = frozenset()
+    """Tables that the saved transactions created, so that the file has all their rows."""
+    is_empty: bool = False
+    """Whether the server certainly has no user schema."""
     emptied_tables: tuple[str, ...] = ()
     """Tables that have rows on the server, and that an earlier CLONE may have left empty on the donor."""
     has_binlog_filter: bool = False
@@ -133,9 +138,23 @@ def delete_gate(facts: DeleteFacts) -> DeleteDecision:
     failed.pop(Condition.NOT_PAUSED, None)
     if facts.emptied_tables:  # --accept-loss accepts an incomplete copy, but not the loss of the last one
         return DeleteDecision({Condition.NO_LOCAL_DATA: failed.pop(Condition.NO_LOCAL_DATA)}, failed)
-    if Condition.COMPLETE_COPY in failed and not facts.accepts_loss:
-        return DeleteDecision({Condition.COMPLETE_COPY: failed.pop(Condition.COMPLETE_COPY)}, failed)
-    return DeleteDecision(stated=failed)
+    if facts.accepts_loss:
+        return DeleteDecision(stated=failed)
+    refused = unsaved_data(facts)
+    if Condition.COMPLETE_COPY in failed:
+        refused[Condition.COMPLETE_COPY] = failed[Condition.COMPLETE_COPY]
+    return DeleteDecision(refused, {key: why for key, why in failed.items() if key not in refused})
+
+
+def unsaved_data(facts: DeleteFacts) -> dict[Condition, str]:
+    """Return the failed conditions which mean that the deletion may remove data that is kept nowhere else."""
+    if facts.is_empty:
+        return {}
+    if facts.local_tables:
+        unsaved = tuple(name for name in facts.local_tables if name not in facts.saved_tables)
+        facts = replace(facts, local_tables=unsaved)
+    conditions = (Condition.SAVED, Condition.NO_LOCAL_DATA)
+    return {condition: reason for condition in conditions if (reason := _CHECKS[condition](facts))}
 
 
 def why_not_repeat(facts: DeleteFacts, approved: str) -> str:
@@ -253,7 +272,7 @@ def _check_no_local_data(facts: DeleteFacts) -> str:
             "server with sql_log_bin = 0"
         )
     if facts.has_binlog_filter:
-        return "it has a binary log filter, so it may have data that was never replicated"
+        return HAS_BINLOG_FILTER
     if facts.local_tables is None:
         return "its tables could not be compared with the donor's"
     if not facts.local_tables:

@@ -53,7 +53,7 @@ from services.planning.step_options import (
 
 REBUILD = "rebuild"
 ACCEPTS_LOSS = "accept-loss"
-"""The argument of a rebuild request, and of CHECK_REBUILD, that accepts an incomplete copy."""
+"""The argument of a rebuild or rewind request that accepts unsaved data or an incomplete copy."""
 
 _MIN_CLONE_VERSION = (8, 0, 17)
 _MIN_MIXED_VERSION = (8, 0, 37)

@@ -377,6 +377,6 @@ def test_a_requested_rebuild_that_cannot_write_its_file_needs_accept_loss(mariad
 
         refusal = cluster.client("rebuild", "-i", replica.key, "--confirm").stderr
 
-        assert "cannot be saved" in refusal and rows_of(replica) == {-1}
+        assert "are not saved" in refusal and rows_of(replica) == {-1}
         run_command(cluster, "rebuild", "-i", replica.key, "--confirm", "--accept-loss")
         cluster.until(lambda: cluster.source_of(replica) == master.port and not rows_of(replica), 90)

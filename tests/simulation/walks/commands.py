@@ -193,9 +193,8 @@ class Commands:
                 writers[0]
             )  # by rebuilding one of two former writers, the DBA chooses the other
         request = replace(request, force=True, argument=ACCEPTS_LOSS * request.force)
-        reply = await node.operations.operate(request, node.lease)
-        is_confirmed = reply.plan.warning or request.argument
-        (judge.confirmed_losses.add if is_confirmed else judge.confirmed_losses.discard)(host)
+        await node.operations.operate(request, node.lease)
+        (judge.confirmed_losses.add if request.argument else judge.confirmed_losses.discard)(host)
 
     async def _replace_master(self, request: OperationRequest) -> None:
         node = self._node

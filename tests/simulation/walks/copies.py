@@ -62,6 +62,7 @@ class Copies:
             innodb_tables=frozenset(tables),
             other_tables=frozenset([_MYISAM] if has_myisam else []),
             knows_other_tables=True,
+            is_empty=not tables,
         )
 
     async def read_emptied_tables(self, key: InstanceKey, _login: object) -> tuple[str, ...]:

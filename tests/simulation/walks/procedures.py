@@ -10,7 +10,7 @@ from tests.simulation.walks.commands import Commands
 from tests.simulation.walks.dba import within
 from tests.simulation.walks.site import Host
 from tests.simulation.walks.world import WalkEnvironment
-from tests.trials.walks.procedures import NOTHING_IN_COMMON, PROMOTE, RESTORE, SPLIT, ManualAction, lines_of
+from tests.trials.walks.procedures import NEEDS_ACCEPT_LOSS, PROMOTE, RESTORE, SPLIT, ManualAction, lines_of
 
 _REBUILD_SECONDS = 60
 _TYPING_SECONDS = 0.3
@@ -45,7 +45,7 @@ async def run_procedure(
         else:
             error = await commands.run(line)
             # The procedure gives those writes up anyway.
-            if "the disk is full" in error or (name == RESTORE and NOTHING_IN_COMMON in error):
+            if "the disk is full" in error or (name == RESTORE and NEEDS_ACCEPT_LOSS in error):
                 error = await commands.run(f"{line} --accept-loss")
             if line.startswith("rejoin") and (
                 rebuild := re.search(r"lacks: .*`orchestray -c (rebuild .+)`", error)
@@ -62,5 +62,5 @@ async def _rebuild_as_advised(commands: Commands, rebuild: str) -> str:
     """Run a rebuild. In a pair, its refusal first names the command that unblocks the master."""
     error = await commands.run(rebuild)
     if unblock := re.search(r"`orchestray -c (disable-semi-sync-master [^`]+)`", error):
-        return await commands.run(unblock[1]) or await commands.run(rebuild)
-    return error
+        error = await commands.run(unblock[1]) or await commands.run(rebuild)
+    return await commands.run(f"{rebuild} --accept-loss") if NEEDS_ACCEPT_LOSS in error else error

@@ -16,6 +16,7 @@ _OTHER_CHOICE = re.compile(
     r"; or(?: else|,)? |, or else |; otherwise|; if it is (?:gone|retired|a sep)|; `orch"
 )
 _ADDRESS = r"\d+\.\d+\.\d+\.\d+:\d+"
+_COMMAND = r"`(orchestray -c [^`]+)`(?: \(it cannot save [^`]+? then add (--accept-loss)\))?"
 _STATEMENT = r"(?:SET|CREATE|GRANT|REPLACE|INSTALL|ALTER|STOP|START|CHANGE) [^;]+;"
 
 
@@ -59,7 +60,7 @@ class Dba:
         """The output of the commands that it has run."""
         self._subject = ""
         self._actions: dict[str, Callable[[re.Match[str]], None]] = {
-            r"`(orchestray -c [^`]+)`": self._run_command,
+            _COMMAND: self._run_command,
             rf"run on ({_ADDRESS}): ((?:{_STATEMENT} ?)+)": self._run_sql,
             r"\bstart (?:it|the servers)\b": self._start,
             r"(?:put|add) (\w+) = (\w+) (?:in|to) its option file": self._edit_option_file,
@@ -81,10 +82,11 @@ class Dba:
         return self._site.name_of(address.rpartition(":")[0])
 
     def _run_command(self, match: re.Match[str]) -> None:
-        succeeded, output = self._console.attempt(match[1].replace("REASON", "reviewed"))
+        command = " ".join(filter(None, match.groups()))
+        succeeded, output = self._console.attempt(command.replace("REASON", "reviewed"))
         self.printed.append(output)
         if not succeeded:
-            raise RefusedError(f"{match[1]}: {output}")
+            raise RefusedError(f"{command}: {output}")
 
     def _run_sql(self, match: re.Match[str]) -> None:
         account = self._site.accounts.replication

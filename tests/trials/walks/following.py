@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.trials.trial import within
 from tests.trials.walks.operating import Operator
-from tests.trials.walks.procedures import NOTHING_IN_COMMON, PROMOTE, RESTORE, SPLIT, ManualAction, lines_of
+from tests.trials.walks.procedures import NEEDS_ACCEPT_LOSS, PROMOTE, RESTORE, SPLIT, ManualAction, lines_of
 from tests.trials.walks.replication import most_advanced, run_sql
 from tests.trials.walks.site import Site
 
@@ -37,7 +37,7 @@ def run_procedure(name: str, site: Site, operator: Operator, master: str, replic
 
 def _run(operator: Operator, line: str, *, is_restore: bool) -> bool:
     succeeded, output = operator.run(f"orchestray -c {line}") if operator.is_node_up else (False, "")
-    if not succeeded and is_restore and NOTHING_IN_COMMON in output:
+    if not succeeded and is_restore and NEEDS_ACCEPT_LOSS in output:
         return operator.run_command(f"{line} --accept-loss")
     return succeeded
 

@@ -17,6 +17,7 @@ from tests.trials.evidence import Command
 from tests.trials.walks import rows
 from tests.trials.walks.evidence import Moment
 from tests.trials.walks.observer import UNREACHABLE
+from tests.trials.walks.procedures import NEEDS_ACCEPT_LOSS
 from tests.trials.walks.site import Site
 
 _API_SECONDS = 5
@@ -65,8 +66,9 @@ class Operator:
         site, observer = self._site, self._site.observer
         target = self._target(command)
         began = time.monotonic()
-        # With --confirm the DBA accepts losing rows that are in no binary log, and so cannot be saved.
-        given_up = observer.unsaveable(target) if target and " rebuild " in command else frozenset()
+        # With --accept-loss the DBA gives up the rows that are in no binary log, and so cannot be saved.
+        accepts_loss = target and " rebuild " in command and "--accept-loss" in command
+        given_up = observer.unsaveable(target) if accepts_loss else frozenset()
         site.note(f"$ {command}")
         observer.command = command
         observer.intervene(*[target] * (bool(target) and "semi-sync" in command))
@@ -195,6 +197,8 @@ class Operator:
             succeeded, output = self.run(command)
             if not succeeded and (self._drop_databases(command, output) or self._reload(command, output)):
                 succeeded, output = self.run(command)
+            if not succeeded and " rebuild " in command and NEEDS_ACCEPT_LOSS in output:
+                succeeded, output = self.run(f"{command} --accept-loss")
             tried.append(Command(time.monotonic(), self.console.with_names(command), output))
             self._refused.add(command)
             if succeeded:

@@ -16,7 +16,7 @@ PROCEDURES = RESTORE, PROMOTE, RESEED, SPLIT = (
     "re-seed a server",
     "split a server off",
 )
-NOTHING_IN_COMMON = "no transaction in common"
+NEEDS_ACCEPT_LOSS = "add --accept-loss"
 """The refusal after which the procedure to restore a cluster repeats a rebuild with ``--accept-loss``."""
 
 

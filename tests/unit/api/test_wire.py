@@ -164,6 +164,7 @@ NOT_ON_THE_WIRE = {
     "maintenance",
     "has_incomplete_copy",
     "needs_accept_loss",
+    "unsaved_data",
     "holds_backend",
     "last_check_outcome",
     "last_check_error",

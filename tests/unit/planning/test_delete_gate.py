@@ -100,14 +100,29 @@ def test_each_condition_stops_an_automatic_rebuild(condition, changes):
 
 @pytest.mark.parametrize("accepts_loss", [False, True])
 @pytest.mark.parametrize(("condition", "changes"), FAULTS)
-def test_a_requested_rebuild_is_refused_only_for_an_incomplete_copy(condition, changes, accepts_loss):
+def test_a_requested_rebuild_is_refused_only_if_it_may_lose_data(condition, changes, accepts_loss):
     verdict = delete_gate(replace(CRASHED, is_automatic=False, accepts_loss=accepts_loss, **changes))
-    is_refused = condition is Condition.COMPLETE_COPY and not accepts_loss
+    loses_data = condition in (Condition.SAVED, Condition.NO_LOCAL_DATA, Condition.COMPLETE_COPY)
+    is_refused = loses_data and not accepts_loss
     is_stated = condition is not Condition.NOT_PAUSED and not is_refused
     assert (list(verdict.refused), list(verdict.stated)) == (
         [condition] * is_refused,
         [condition] * is_stated,
     )
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_allowed"),
+    [
+        ({"is_empty": True, "saved": None, "has_binlog_filter": True}, True),
+        ({"is_empty": True, "copy_problems": ("a MyISAM table",)}, False),
+        ({"local_tables": ("app.new",), "saved_tables": frozenset({"app.new"})}, True),
+        ({"local_tables": ("app.new", "app.notes"), "saved_tables": frozenset({"app.new"})}, False),
+    ],
+)
+def test_an_empty_server_and_a_saved_table_need_no_accept_loss(changes, is_allowed):
+    assert delete_gate(replace(CRASHED, is_automatic=False, **changes)).is_allowed is is_allowed
+    assert not delete_gate(replace(CRASHED, **changes)).is_allowed
 
 
 def test_without_evidence_every_condition_fails():

@@ -124,7 +124,7 @@ RECOVERY = (
         printers.message,
         "Undo the transactions that only a crashed master has, and make it a replica; needs --confirm",
         plans=True,
-        flags=("confirm", "wait"),
+        flags=("confirm", "accept-loss", "wait"),
     ),
     change(
         "retire",
