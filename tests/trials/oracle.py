@@ -94,7 +94,8 @@ def _from_servers(evidence: Evidence) -> Expectation:
         )
     direct = _survivors(evidence, MASTER)
     eligible = eligible_replicas(evidence)
-    unsafe = _refusal_if_writes_at_risk(evidence, direct) if evidence.before[MASTER].lossless else None
+    refusal = _refusal_if_writes_at_risk if evidence.before[MASTER].lossless else _refusal_without_lossless
+    unsafe = refusal(evidence, direct)
     if not eligible:
         is_stuck_ahead = (
             unsafe is not None
@@ -157,6 +158,20 @@ def _refusal_if_writes_at_risk(evidence: Evidence, direct: list[str]) -> Expecta
         return None
     why = f"acknowledged writes may exist only on {', '.join(sorted(unknown | ahead))}"
     return Expectation(Duty.MAY_REFUSE, why, foreseeable=not ahead)
+
+
+def _refusal_without_lossless(evidence: Evidence, direct: list[str]) -> Expectation | None:
+    """Allow a refusal for confirmed writes that a replica could supply once it is back, or started."""
+    scenario, victim = evidence.scenario, evidence.before.get(evidence.scenario.victim)
+    is_semi_sync = scenario.durability == "timeout" and scenario.wait_count == 1
+    if is_semi_sync and victim is not None and victim.source == MASTER and victim.acknowledges:
+        return Expectation(Duty.MAY_REFUSE, f"acknowledged writes may exist only on {scenario.victim}")
+    received = {name: evidence.unaided[name].received for name in direct if name in evidence.unaided}
+    usable = [at for name, at in received.items() if scenario.condition_of(name) not in _CANNOT_HAND_OVER]
+    for name, at in received.items():
+        if usable and scenario.condition_of(name) is Condition.SQL_STOPPED and at > max(usable):
+            return Expectation(Duty.MAY_REFUSE, f"only the stopped {name} has the last writes", False)
+    return None
 
 
 def _after_promotion(evidence: Evidence, why: str) -> Expectation:

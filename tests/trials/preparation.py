@@ -113,7 +113,7 @@ class Preparation:
         self._await_writes()
         for name in self._with_condition(Condition.PURGED):
             self._purge(name)
-        if self._with_condition(*ABSENT) and self._scenario.durability == "lossless":
+        if self._with_condition(*ABSENT) and self._scenario.durability != "async":
             time.sleep(_ABSENT_SECONDS)
 
     def _apply_condition(self, name: str, condition: Condition) -> None:

@@ -51,7 +51,6 @@ _MEMORY_NEEDED = 6 * 2**30
 _SETTINGS = {
     "InstancePollSeconds": 5,
     "RecoverIntermediateMasterClusterFilters": ["*"],
-    "AheadReplicaWaitSeconds": 5,  # the default is as long as the deadline of a trial
     "ProbeActorsMax": 2,
     "MySQLHostnameResolveMethod": "none",
     "ReplicationCredentialsQuery": MARIADB.account_query,

@@ -217,6 +217,11 @@ class Scenario:
         return 60 * self.surroundings.stock_reconnect
 
     @property
+    def commit_seconds(self) -> float:
+        """The time for a commit, with the default wait for an unreachable replica that was ahead."""
+        return self.deadline_seconds + 30 * bool(self.victim and self.durability != "lossless")
+
+    @property
     def names(self) -> tuple[str, ...]:
         return self.order or (MASTER, *(replica.name for replica in self.replicas))
 

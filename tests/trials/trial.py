@@ -33,6 +33,7 @@ _LAG_SECONDS = 2  # lagging replicas stay blocked for this long after the fault
 _PATIENCE_SECONDS = 4  # before the operator acts on a refusal: the node may still fail over
 _CLEAN_UP_SECONDS = 90  # MySQL takes 60 s to stop an applier in an incomplete transaction
 _CONVERGE_SECONDS = 20
+_START_ADVICE = re.compile(r"; run `(orchestray -c start-replica [^`]+)`")
 _LOCK_ADVICE = re.compile(r"<(?P<server>\w+)> can block writes too: run `(?P<kill>KILL \d+)`")
 _MAX_COMMANDS = 3  # make a replica eligible, accept a loss, commit without acknowledgements
 
@@ -154,7 +155,7 @@ class Trial:
 
     def _await_commit(self, evidence: Evidence, more_seconds: float = 0) -> None:
         """Wait until a master commits, the deadline has passed, or a justified refusal names a command."""
-        deadline = self._now() + self._scenario.deadline_seconds + more_seconds
+        deadline = self._now() + self._scenario.commit_seconds + more_seconds
         refused_at = None
         while self._now() < deadline:
             since = time.monotonic()
@@ -207,6 +208,8 @@ class Trial:
     @staticmethod
     def _new_command(evidence: Evidence, refusal: str) -> str:
         command = named_command(refusal)
+        if evidence.scenario.durability != "lossless" and (start := _START_ADVICE.search(refusal)):
+            command = start[1]  # this must do without a loss
         return "" if any(executed.text == command for executed in evidence.commands) else command
 
     def _collect(self, evidence: Evidence, preparation: Preparation) -> None:

@@ -174,7 +174,7 @@ def _same_data(evidence: Evidence) -> Iterator[str]:
 
 
 def _liveness(evidence: Evidence, expected: Expectation) -> Iterator[str]:
-    deadline = evidence.scenario.deadline_seconds
+    deadline = evidence.scenario.commit_seconds
     first = min(_commits(evidence, evidence.master, evidence.injected), default=math.inf) - evidence.injected
     if expected.duty in (Duty.FAIL_OVER, Duty.STAY) and (evidence.commands or first > deadline):
         yield f"no commit within {deadline:g} s although {expected.why}; the node said: {evidence.refusal!r}"
@@ -221,10 +221,14 @@ def _no_harm(evidence: Evidence, expected: Expectation) -> Iterator[str]:
             if condition is Condition.SQL_STOPPED and others and not evidence.commands:
                 yield f"the stopped SQL thread of {name} was started although another replica was eligible"
         elif name in evidence.before and name != scenario.victim:
-            if condition is Condition.SQL_STOPPED and state.sql_running:
+            if condition is Condition.SQL_STOPPED and state.sql_running and not _was_started(evidence):
                 yield f"the stopped SQL thread of {name} was started"
             if state.delay != evidence.before[name].delay:
                 yield f"the replication delay of {name} was changed"
+
+
+def _was_started(evidence: Evidence) -> bool:
+    return any("start-replica" in command.text for command in evidence.commands)
 
 
 def _rehearsal(evidence: Evidence, expected: Expectation) -> Iterator[str]:

@@ -71,7 +71,6 @@ def node_settings(folder: Path, node: Host) -> dict[str, object]:
             "alias~=mariadb": {"RebuildProcesses": [f"sh {hook}"]},
         },
         "InstancePollSeconds": None,
-        "AheadReplicaWaitSeconds": None,
         "MySQLHostnameResolveMethod": None,
         "RecoverIntermediateMasterClusterFilters": None,
     }

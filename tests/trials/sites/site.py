@@ -19,7 +19,6 @@ from tests.trials.sites.scenario import SiteScenario
 
 NODE_SETTINGS = {
     "InstancePollSeconds": None,
-    "AheadReplicaWaitSeconds": None,
     "RecoveryPeriodBlockSeconds": None,
     "RecoverIntermediateMasterClusterFilters": None,
     "ReplicationCredentialsQuery": None,
