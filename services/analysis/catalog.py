@@ -142,7 +142,7 @@ _ROWS = (
     ),
     (
         _Code.UNPROTECTED_MASTER, _AT_RISK,
-        "A master under a `DurabilityPolicy` commits without semi-sync, and would not be replaced.",
+        "A master that was protected has confirmed commits without a replica, and would not be replaced.",
         "Start, fix or rebuild a replica.",
     ),
     (

@@ -61,6 +61,7 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
     durability = policy.durability(cluster.name, cluster.alias) if is_master else UNMANAGED
     seen = replace(facts, is_valid=True, instance=as_last_seen(server)) if has_timed_out(server) else facts
     is_managed = durability.is_managed and seen.is_valid
+    is_up = seen.is_valid or server.last_check_outcome.has_replied
     deposed = _deposed_master_warning(server, topology, policy)
     undeclared = is_live and undeclared_source_warning(facts, topology)
     is_exposed = not (undeclared or server.read_only or server.is_downtimed)
@@ -89,7 +90,7 @@ def collect_warnings(facts: Facts, topology: Topology, policy: AnalysisPolicy) -
         and blocked_commits_warning(seen if is_stalled(server) else facts, durability),
         _Code.ACKNOWLEDGER_STOPPED: is_master and stopped_acknowledgers_warning(seen),
         _Code.CLOSED_MASTER: is_master and seen.is_valid and _closed_warning(server),
-        _Code.UNPROTECTED_MASTER: (is_managed or (is_master and server.confirmed_alone.is_known))
+        _Code.UNPROTECTED_MASTER: (is_managed or (is_master and is_up and server.confirmed_alone.is_known))
         and unprotected_master_warning(server, facts.replicas, durability),
         _Code.DURABILITY_POLICY_NOT_MET: is_managed
         and unmet_policy_warning(server, facts.replicas, durability),
