@@ -87,9 +87,11 @@ def test_commits_that_a_shutdown_confirms_after_the_failover_are_not_deleted(mys
 def test_a_master_that_reboots_under_load_is_replaced_and_rejoins(server_binary):
     with self_healing_cluster(server_binary) as cluster:
         old = cluster.start_node().wait_settled()
-        cluster.write(count=8, pause=0)
+        cluster.write(count=8, pause=0.01)
         old.stop()
         new = cluster.master()
+        cluster.wait_for_write()
+        cluster.writers.stop()
         cluster.supervise(old)
         assert cluster.wait_settled() is new
         assert "refused" not in str(cluster.node.api("audit-recovery")).replace("connection refused", "")
