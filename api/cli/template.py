@@ -95,12 +95,20 @@ def run(words: Sequence[str]) -> int:
         action="store_true",
         help="with --cluster: let the checks log in as haproxy, without testing that login from this host",
     )
+    parser.add_argument(
+        "--no-cut-off-rule",
+        action="store_true",
+        help="for haproxy: keep the writer on a proxy that reaches neither a leader nor any other server, "
+        "although it may then serve stale rows",
+    )
     for flag, (value, what) in _CLIENT_FLAGS.items():
         parser.add_argument(f"-{flag}", metavar=value, help=f"with --cluster: {what}")
     arguments = parser.parse_args(words)
     name = arguments.name
     if arguments.cluster and name != "haproxy":
         parser.error("--cluster applies only to the template haproxy")
+    if arguments.no_cut_off_rule and name != "haproxy":
+        parser.error("--no-cut-off-rule applies only to the template haproxy")
     if arguments.login_check and not arguments.cluster:
         parser.error("--login-check needs --cluster")
     if name is not None and name not in TEMPLATES:
@@ -111,7 +119,8 @@ def run(words: Sequence[str]) -> int:
     try:
         # Bytes keep the output independent of the locale.
         content = _listing().encode() if name is None else _read(name)
-        sys.stdout.buffer.write(_filled(arguments) if arguments.cluster else content)
+        content = _filled(arguments) if arguments.cluster else content
+        sys.stdout.buffer.write(_without_cut_off_rule(content) if arguments.no_cut_off_rule else content)
         sys.stdout.buffer.flush()
     except ValueError as error:
         print(f"{_PROGRAM}: {error}", file=sys.stderr)
@@ -140,6 +149,12 @@ def _filled(arguments: argparse.Namespace) -> bytes:
     words = [word for flag in _CLIENT_FLAGS if values[flag] for word in (f"-{flag}", values[flag])]
     clusters, nodes = read_addresses(arguments.cluster, words, warn, tests_login=not arguments.login_check)
     return fill_template(_read("haproxy").decode(), clusters, nodes).encode()
+
+
+def _without_cut_off_rule(content: bytes) -> bytes:
+    from services.integrations.proxies.haproxy_configuration import without_cut_off_rule
+
+    return without_cut_off_rule(content.decode()).encode()
 
 
 def _listing() -> str:

@@ -156,6 +156,7 @@ class HAProxyAgent:
         self._announced = AnnouncedWriters()
         self._questions: dict[str, _Question] = {}
         self._status = -1.0, False
+        self._is_only_node = False
 
     async def start(self, listening: socket.socket) -> asyncio.Server:
         loop = asyncio.get_running_loop()
@@ -225,6 +226,7 @@ class HAProxyAgent:
         if (now := time.monotonic()) - self._status[0] > _STATUS_SECONDS:
             status = self._node.status()
             self._status = now, status.is_leader and status.healthy
+            self._is_only_node = len(status.raft.peers if status.raft else status.available_nodes) <= 1
         return self._status[1]
 
     def _answer(self, request: str, writers: Mapping[str, InstanceKey]) -> str:
@@ -237,6 +239,7 @@ class HAProxyAgent:
                 self._node.readers,
                 default_port=self._node.settings.DefaultInstancePort,
                 writers=writers,
+                is_only_node=self._is_only_node,
                 on_writer_check=lambda cluster_id, key: self._checks.note(cluster_id, key, time.monotonic()),
             )
         except AgentRequestError as error:

@@ -20,7 +20,11 @@ from services.model.topology.tree import Cluster, Topology
 HOLD = "hold "
 """A request with this prefix lets the agent delay its reply until the answer changes."""
 READY, REPLACED = "ready up", "down #not the master"
-_USAGE = 'use agent-send "ROLE HOST:PORT ALIAS\\n", with the role writer, reader or binlog'
+SUCCESSOR = "successor"
+"""The role that asks whether a replica could replace the master. Its server only speeds up the lookup."""
+_AWAY_SECONDS = 10.0
+"""Longer than a lease. A leader that is cut off with the master sees no replica, but its successor will."""
+_USAGE = 'use agent-send "ROLE HOST:PORT ALIAS\\n", with the role writer, reader, binlog or successor'
 
 
 class AgentRequestError(Exception):
@@ -34,6 +38,7 @@ def agent_check_response(
     *,
     default_port: int,
     writers: Mapping[str, InstanceKey] | None = None,
+    is_only_node: bool = False,
     on_writer_check: Callable[[str, InstanceKey], None] = lambda _cluster_id, _server: None,
 ) -> str:
     """Return the response to an agent check. Raise AgentRequestError if the request is invalid.
@@ -41,23 +46,21 @@ def agent_check_response(
     ``writers`` has the writers that the topology may not show yet, by cluster id. NO_KEY stands for none.
     """
     role, name, alias, *_ = *request.strip().removeprefix(HOLD).split(maxsplit=2), "", "", ""
-    if role not in ("writer", "reader", "binlog") or not alias:
+    if role not in ("writer", "reader", "binlog", SUCCESSOR) or not alias:
         raise AgentRequestError(f"malformed request: {_USAGE}")
     try:
         key = short_name_key(topology, InstanceKey.parse(name, default_port))
     except InvalidInstanceKeyError:
         raise AgentRequestError(f"invalid server address in the request: {_USAGE}") from None
     cluster = topology.cluster_of(key)
+    if role == SUCCESSOR:
+        return _successor_response(_named_cluster(alias, cluster, topology), topology, is_only_node)
     if cluster is None and key in readers:  # retired, or forgotten a moment ago
         # Without a reply, a restarted HAProxy would route reads to it.
         return "down #retired" if readers[key] == RETIRED_READER else ""
     if cluster is None:
         raise AgentRequestError(f"unknown server {key}: use the name shown by {Command('all-instances')}")
-    named = next(
-        (other for other in chain([cluster], topology.clusters) if _has_alias_or_id(other, alias)), None
-    )
-    if named is None:
-        raise AgentRequestError(f"no cluster has the alias or id {alias}: see {Command('clusters-alias')}")
+    named = _named_cluster(alias, cluster, topology)
     server = topology.instances[key]
     announced = writers.get(named.id) if writers else None
     if role != "writer":
@@ -68,9 +71,44 @@ def agent_check_response(
     on_writer_check(named.id, key)
     if announced is None:
         return _writer_response(server, named, topology)
+    return _announced_response(key, cluster, announced)
+
+
+def _announced_response(key: InstanceKey, cluster: Cluster, announced: InstanceKey) -> str:
     if announced == NO_KEY and key == cluster.master_key:
         return "down #writes are paused"
     return READY if key == announced else REPLACED
+
+
+def _named_cluster(alias: str, likely: Cluster | None, topology: Topology) -> Cluster:
+    for cluster in chain([likely] if likely is not None else [], topology.clusters):
+        if _has_alias_or_id(cluster, alias):
+            return cluster
+    raise AgentRequestError(f"no cluster has the alias or id {alias}: see {Command('clusters-alias')}")
+
+
+def _successor_response(cluster: Cluster, topology: Topology, is_only_node: bool) -> str:
+    """Return the weight 0 if no replica could replace the master, so that a cut-off proxy keeps its writer.
+
+    Obstacles that end by themselves, such as lag or a blocked recovery, do not count: that proxy would not
+    hear of their end.
+    """
+    replicas = [
+        server
+        for server in topology.instances_of(cluster)
+        if server.key != cluster.master_key and not _is_away(server, is_only_node)
+        if server.promotion_rule != "must_not" and not server.sql_delay_seconds
+    ]
+    if replicas and not any(replica.checked_at for replica in replicas):
+        return ""  # this node has just started
+    return "100%" if replicas else "0%"
+
+
+def _is_away(server: Instance, is_only_node: bool) -> bool:
+    if not server.checked_at or not server.last_check_outcome.is_connection_failure:
+        return False
+    is_certain = is_only_node or server.last_check_outcome is CheckOutcome.REFUSED
+    return is_certain or server.checked_at - max(server.seen_at, server.contact_at) > _AWAY_SECONDS
 
 
 def _writer_response(server: Instance, cluster: Cluster, topology: Topology) -> str:

@@ -6,13 +6,15 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from services.integrations.proxies.haproxy import SUCCESSOR
 from services.integrations.proxies.login_check import check_lines
 from services.model.keys import InstanceKey
 
 WRITER_PORT = 3306
 _OFFSETS = {"writer": 0, "reader": 3, "binlog": 4}
-_OWN_PORTS = (3305, 3308)
+_OWN_PORTS = (3303, 3305, 3308)
 _MAX_PORT = 65535
+_WRITER_CHECK = re.compile(r"    # The cut-off rule.*?(    default-server )check .*?(?=disabled )", re.DOTALL)
 _RESOLVING = " init-addr libc,none"
 """A name that does not resolve then disables its server, instead of keeping HAProxy from starting."""
 
@@ -37,15 +39,33 @@ class AgentNode(NamedTuple):
 def fill_template(template: str, clusters: Sequence[ProxiedCluster], nodes: Sequence[AgentNode]) -> str:
     """Return the configuration. Raises ValueError if ports collide."""
     _check_ports(clusters)
-    _header, *before, writer, reader, binlog, agent, pause = template.rstrip("\n").split("\n\n")
+    _header, *before, writer, reader, binlog, servers, successor, check, agent, pause = _sections(template)
     sections = ["# Printed by `orchestray template haproxy --cluster`. Print it again when servers change."]
     sections += before
     for name, cluster in zip(_unique_names(cluster.alias for cluster in clusters), clusters, strict=True):
         for role, section in zip(_OFFSETS, (writer, reader, binlog), strict=True):
             sections.append(_listener(section.replace("orders-", f"{name}-"), role, cluster))
+        reached = (f"server {label} {_address(key)}" for label, key in _labelled(cluster))
+        asked = (
+            f"server any 127.0.0.1:3303 {_agent_send(SUCCESSOR, key, cluster)}" for key in cluster.servers[:1]
+        )
+        sections.append(_with_servers(servers.replace("orders-", f"{name}-"), reached))
+        sections.append(_with_servers(successor.replace("orders-", f"{name}-"), asked))
     lines = (_node_line(number, node) for number, node in enumerate(nodes, 1))
-    sections += [_with_servers(agent.replace(" port 3000", ""), lines), pause]
+    if not any(node.http_port for node in nodes):  # a single node with ListenSocket: check the agent's port
+        agent = re.sub(r" +option httpchk .*\n", "", agent)
+    sections += [check, _with_servers(agent.replace(" port 3000", ""), lines), pause]
     return "\n\n".join(sections) + "\n"
+
+
+def without_cut_off_rule(configuration: str) -> str:
+    """Return the template, filled or not, for a proxy that keeps its writer even when it is cut off."""
+    sections = (text for text in _sections(configuration) if not text.startswith("# For the cut-off rule"))
+    return "\n\n".join(_WRITER_CHECK.sub(r"\1", text) for text in sections) + "\n"
+
+
+def _sections(configuration: str) -> list[str]:
+    return configuration.rstrip("\n").split("\n\n")
 
 
 def _check_ports(clusters: Iterable[ProxiedCluster]) -> None:
@@ -65,10 +85,17 @@ def _listener(section: str, role: str, cluster: ProxiedCluster) -> str:
         check = "".join(f"    {line}\n" for line in check_lines(uses_sha2=cluster.uses_sha2))
         section = section.replace("    timeout connect ", f"{check}    timeout connect ")
     lines = (
-        f'server {name} {_address(key)} agent-send "hold {role} {_escaped(f"{key} {cluster.alias}")}\\n"'
-        for name, key in zip(_unique_names(map(_short, cluster.servers)), cluster.servers, strict=True)
+        f"server {name} {_address(key)} {_agent_send(role, key, cluster)}" for name, key in _labelled(cluster)
     )
     return _with_servers(section, lines)
+
+
+def _labelled(cluster: ProxiedCluster) -> Iterable[tuple[str, InstanceKey]]:
+    return zip(_unique_names(map(_short, cluster.servers)), cluster.servers, strict=True)
+
+
+def _agent_send(role: str, key: InstanceKey, cluster: ProxiedCluster) -> str:
+    return f'agent-send "hold {role} {_escaped(f"{key} {cluster.alias}")}\\n"'
 
 
 def _with_servers(section: str, lines: Iterable[str]) -> str:
@@ -79,10 +106,11 @@ def _with_servers(section: str, lines: Iterable[str]) -> str:
 
 def _node_line(number: int, node: AgentNode) -> str:
     words = ["server", f"orc-{number}", _address(node.agent)]
-    words.append(f"port {node.http_port}" if node.http_port else "no-check")
+    if node.http_port:
+        words.append(f"port {node.http_port}")
     if node.http_host not in ("", node.agent.hostname):
         words.append(f"addr {_address(InstanceKey(node.http_host, node.http_port))}")
-    if node.uses_tls:
+    if node.uses_tls and node.http_port:
         words.append("check-ssl verify none")
     return " ".join(words)
 

@@ -23,6 +23,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(shutil.which("socat") is None, reason="there is no socat")
 _FILES = ROOT / "deploy" / "haproxy"
+_UNSURE = "?"
 
 
 @contextlib.contextmanager
@@ -51,7 +52,9 @@ class Site:
     def _answer(self, link):
         with contextlib.suppress(OSError):
             request, writer = link.recv(512).decode(), self.writer
-            if writer is not None:
+            if writer == _UNSURE:
+                link.sendall(b"\n")
+            elif writer is not None:
                 link.sendall(b"ready up\n" if f"writer {self.servers[writer]} " in request else b"down\n")
 
     def start(self):
@@ -105,6 +108,14 @@ def test_the_writer_survives_reloads_and_the_agent_still_overrides_it(site):
         assert {site.reached(5) for _ in range(5)} == {"b"}, site.proxy.log_text
     site.elect("a")
     site.elect("b")
+
+
+@pytest.mark.parametrize("writer", [None, _UNSURE])
+def test_the_check_of_the_cut_off_rule_does_not_bring_back_a_former_master(site, writer):
+    site.elect("b")
+    site.writer = writer
+    time.sleep(3)  # longer than that check needs to rise
+    assert site.reached(5) == "b", site.proxy.log_text
 
 
 def test_a_start_after_a_failed_reload_has_no_writer(site):

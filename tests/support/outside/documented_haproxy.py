@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from services.host.ports import free_port, is_free
+from services.integrations.proxies.haproxy_configuration import without_cut_off_rule
 from services.sandbox.processes import spawn
 from tests.support.waiting import wait_until
 
@@ -22,6 +23,7 @@ _START_SECONDS = 10
 def _template_section(listener: str) -> str:
     """Return a listener of the template so that it runs alone, with host names as addresses, or ""."""
     text = (_DOCUMENTATION.parent / "deploy" / "haproxy" / "routing.cfg").read_text()
+    text = without_cut_off_rule(text)  # it needs the other sections
     names = f"{listener}|writer-pause" if listener == "orders-writer" else listener
     text = "".join(re.findall(rf"(?m)^\w+ (?:{names})\n(?: .*\n)+", text))
     text = re.sub(r"192\.0\.2\.2(\d)", r"orc-\1.example.com", text).replace("192.0.2.1", "db")

@@ -25,7 +25,8 @@ class LocalHAProxy(HAProxyProcess):
 
     def __init__(self, folder, text, flags=()):
         self.ports = ports = defaultdict(free_port)
-        own = r"(?<=bind :)\d+|(?<=127.0.0.1:)330[58]\b|(?<=agent-port )3308"
+        own = r"(?<=bind :)\d+|(?<=127.0.0.1:)330[358]\b|(?<=agent-port )3308"
+        text = text.replace("iif(3303,1)", f"iif({ports[3303]},{ports[1]})")
         text = re.sub(own, lambda port: str(ports[int(port[0])]), text).replace("bind :", "bind 127.0.0.1:")
         super().__init__(folder, f"haproxy-{ports[3306]}", text, ports[3306], flags)
 

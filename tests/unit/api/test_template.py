@@ -12,7 +12,12 @@ import pytest
 
 from api.cli.main import main
 from api.cli.template import TEMPLATES
-from services.integrations.proxies.haproxy_configuration import AgentNode, ProxiedCluster, fill_template
+from services.integrations.proxies.haproxy_configuration import (
+    AgentNode,
+    ProxiedCluster,
+    fill_template,
+    without_cut_off_rule,
+)
 from services.model.keys import InstanceKey
 from tests.support.nodes.node import ORCHESTRAY
 from tests.support.paths import ROOT
@@ -101,12 +106,14 @@ def test_haproxy_accepts_several_clusters_with_awkward_names(tmp_path: Path) -> 
     )
     (tmp_path / "filled.cfg").write_text(text, encoding="utf-8")
     assert _haproxy_complaints(tmp_path / "filled.cfg") == ""
+    (tmp_path / "filled.cfg").write_text(without_rule := without_cut_off_rule(text), encoding="utf-8")
+    assert _haproxy_complaints(tmp_path / "filled.cfg") == "" and "cut-off" not in without_rule
     assert "192.0.2" not in text and "$HOME" not in text and "\nglobal\n    hard-stop-after " in text
     assert (text.count(b"caching_sha2_password".hex()), text.count(b"haproxy".hex())) == (2, 6)
     assert len(set(re.findall(r"bind :\d+", text))) == 9
 
 
-@pytest.mark.parametrize("port", [3306, 3307, 3305, 65535])
+@pytest.mark.parametrize("port", [3306, 3307, 3305, 3303, 65535])
 def test_colliding_ports_are_refused(port: int) -> None:
     with pytest.raises(ValueError, match=r"users needs port .* ALIAS=PORT"):
         _filled(ProxiedCluster("orders", [], 3306, True), ProxiedCluster("users", [], port, True))

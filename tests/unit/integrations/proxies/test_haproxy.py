@@ -152,3 +152,29 @@ async def test_only_the_allowed_networks_are_answered_and_heard(tmp_path, networ
         writer.close()
         assert found == reply
         assert node.events.last_seq == (0 if reply else 1)
+
+
+@pytest.mark.parametrize(
+    ("of_replica", "is_only_node", "expected"),
+    [
+        ({}, False, "100%"),
+        (STOPPED_FIELDS | {"replication_lag_seconds": 900, "is_downtimed": True}, False, "100%"),
+        ({"promotion_rule": "must_not"}, False, "0%"),
+        ({"sql_delay_seconds": 3600}, False, "0%"),
+        ({"last_check_outcome": CheckOutcome.REFUSED}, False, "0%"),
+        (UNREACHABLE_FIELDS, False, "100%"),
+        (UNREACHABLE_FIELDS, True, "0%"),
+        (UNREACHABLE_FIELDS | {"checked_at": 111.0}, False, "0%"),
+        (UNREACHABLE_FIELDS | {"checked_at": 0.0, "seen_at": 0.0}, True, ""),
+    ],
+)
+@pytest.mark.parametrize("named", [M, "retired:3306"])
+def test_the_successors_weight_is_zero_only_if_no_replica_could_replace_the_master(
+    of_replica: dict, is_only_node: bool, expected: str, named: object
+) -> None:
+    fields = {"seen_at": 100.0, "checked_at": 103.0} | of_replica
+    topology = snapshot((master(M, suggested_cluster_alias="orders"), replica(R1, M, **fields)))
+    request = f"hold successor {named} orders"
+    assert (
+        agent_check_response(request, topology, {}, default_port=3306, is_only_node=is_only_node) == expected
+    )
