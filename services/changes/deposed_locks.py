@@ -159,7 +159,7 @@ class DeposedLocks:
             return ()
         seconds = _EXPOSED_FIRST_LOOK_SECONDS if lock.exempt.message else _FIRST_LOOK_SECONDS
         await asyncio.sleep(lock.watched_since + seconds - time.monotonic())
-        return lock.writers_within(_QUIET_SECONDS)
+        return _exempt_writers(lock)
 
     @asynccontextmanager
     async def lifted(self, key: InstanceKey) -> AsyncIterator[tuple[str, ...]]:
@@ -174,7 +174,7 @@ class DeposedLocks:
                 if (held := self._locks.held(key)) is not None and held.is_kept:
                     lock = held
                     await self._locks.release(key)
-            yield lock.writers_within(_QUIET_SECONDS) if lock is not None else ()
+            yield _exempt_writers(lock) if lock is not None else ()
         finally:
             self._lifted_until[key] = time.monotonic()
             if lock is not None:
@@ -188,6 +188,12 @@ async def _replace_predecessor(session: FencedSession, lease: LeaderLease) -> No
     if row["holder"] not in (None, session.thread_id):
         await kill_threads(session, [int(row["holder"])], _STEP)
     await session.read(f"SELECT GET_LOCK('{name}', 1)", timeout=_LOCK_SECONDS)
+
+
+def _exempt_writers(lock: CommitLock) -> tuple[str, ...]:
+    """Omit ordinary accounts: their locking reads wait too, but would then fail on read_only."""
+    exempt = lock.exempt.users
+    return tuple(user for user in lock.writers_within(_QUIET_SECONDS) if exempt is None or user in exempt)
 
 
 def _writers_message(lock: CommitLock) -> str:

@@ -1,10 +1,16 @@
 """A deposed MariaDB master confirms no write of an account that read_only does not bind."""
 
+import asyncio
+
 import pymysql
 import pytest
 
+from services.changes.commit_locks import CommitLocks
+from services.changes.deposed_locks import DeposedLocks
 from tests.support.changes.dba_actions import rows_of
+from tests.support.changes.fakes import FakeLease
 from tests.support.changes.healing import Writers, self_healing_cluster
+from tests.support.changes.recovery_harness import login_of
 from tests.support.mysql.servers import connect
 
 long = pytest.mark.long
@@ -81,6 +87,28 @@ def test_a_new_leader_takes_the_lock_again(cluster, write_to):
     writers = write_to(old)
     await_blocked_writes(cluster, old)
     assert not writers.acknowledged and not rows_of(old)
+
+
+@long
+async def test_no_write_gets_in_while_a_new_term_takes_over_the_lock(cluster, write_to):
+    server, held = cluster.topology.master, [CommitLocks(), CommitLocks(), CommitLocks()]
+    server.execute("SET GLOBAL read_only = 1")
+
+    async def deposed():
+        return frozenset({server.key})
+
+    writers = None
+    try:
+        for term, locks in enumerate(held, 1):
+            leader = DeposedLocks(locks, deposed=deposed, is_changing=bool, report=print, poll=print)
+            await leader.hold(server.key, login_of(cluster.topology), FakeLease(term=term))
+            writers = writers or write_to(server)
+            await asyncio.to_thread(await_blocked_writes, cluster, server)
+        assert [locks.is_held(server.key) for locks in held] == [False, False, True]
+        assert not writers.acknowledged and not rows_of(server)
+    finally:
+        for locks in held:
+            await locks.release_all()
 
 
 @long
