@@ -81,7 +81,15 @@ PARTS = {
         Part("deployment", _folders("integration/deployment", "integration/sandbox", "integration/security")),
         Part(
             "installation",
-            _files("integration/deployment", "image", "systemd", "packages", "kubernetes", "virtual_ip"),
+            _files(
+                "integration/deployment",
+                "mariadb_rebuild",
+                "image",
+                "systemd",
+                "packages",
+                "kubernetes",
+                "virtual_ip",
+            ),
         ),
         Part("actors", _folders("chaos")),
         Part("chaos", _files("chaos", "chaos")),

@@ -38,6 +38,11 @@ class Machine:
         options += ("--security-opt=apparmor=unconfined", "--env=container=docker", "--stop-signal=RTMIN+3")
         docker("run", "--detach", f"--name={self.name}", *options, image, "sh", "-c", boot)
         self.wait_booted()
+        self.reboot()  # some units, such as a package's sockets, are inactive until then
+
+    def reboot(self):
+        docker("restart", "--time=60", self.name, seconds=90)
+        self.wait_booted()
 
     def wait_booted(self):
         self.until("systemctl is-system-running | grep -E 'running|degraded'", 90)

@@ -76,8 +76,7 @@ def test_the_unit_survives_a_reload_a_killed_actor_a_crash_and_a_reboot_and_then
         )
         assert machine.succeeds("grep -l LeaderActor /var/lib/orchestray/*/logs/*/*")
 
-        docker("restart", "--time=60", machine.name)
-        machine.wait_booted()
+        machine.reboot()
         machine.until("/opt/orchestray/bin/orchestray -c outlook | grep 'lost: no acknowledged'", 60)
         servers.master.kill()
         wait_until(lambda: writable_replicas(servers), 30, machine.journal)
