@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from multiprocessing import Pool
+from multiprocessing import get_context
 from pathlib import Path
 
 from tests.simulation.checker import BrokenPromiseError
@@ -50,7 +50,8 @@ def _run_series(series: Sequence[FrozenWalk]) -> list[_Result]:
 def _run_all(all_series: Iterable[Sequence[FrozenWalk]], jobs: int, violations: Path | None) -> int:
     began, failures, counts = time.monotonic(), 0, Counter[str]()
     walks, violated = Counter[int](), Counter[int]()
-    with Pool(jobs, gc.set_threshold, (50_000,)) as pool:  # fewer collections save a tenth of the time
+    # Only forks can find the functions of a __main__ module. Fewer collections save a tenth of the time.
+    with get_context("fork").Pool(jobs, gc.set_threshold, (50_000,)) as pool:
         for result in (entry for results in pool.imap(_run_series, all_series) for entry in results):
             tier = tier_of(result.frozen.walk)
             counts += result.counts
