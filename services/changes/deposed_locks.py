@@ -29,8 +29,9 @@ _STEP = "deposed-lock"
 _LOCK_SECONDS = 5.0
 _QUIET_SECONDS = 10.0
 """Clients count as gone once none has tried to write for this long. They may pause between attempts."""
-_FIRST_LOOK_SECONDS, _EXPOSED_FIRST_LOOK_SECONDS = 1.0, 3.0
-"""How long a new lock waits for writers: longer if an application's account may bypass read_only."""
+_FIRST_LOOK_SECONDS = 1.0
+"""How long a new lock waits for writers, unless an application's account may bypass read_only."""
+_URGENT_LOOK_SECONDS = 3.0
 
 
 class DeposedLocks:
@@ -153,11 +154,16 @@ class DeposedLocks:
             return ""
         return await self._locks.finish(lock)
 
-    async def recent_writers(self, key: InstanceKey) -> tuple[str, ...]:
-        """Return the users who keep trying to write. For a new lock, first wait for them to show."""
+    async def recent_writers(self, key: InstanceKey, *, is_urgent: bool) -> tuple[str, ...]:
+        """Return the users who keep trying to write. For a new lock, first wait for them to show.
+
+        ``is_urgent`` shortens that wait, because the cluster commits nothing without this server.
+        """
         if (lock := self._locks.held(key)) is None:
             return ()
-        seconds = _EXPOSED_FIRST_LOOK_SECONDS if lock.exempt.message else _FIRST_LOOK_SECONDS
+        seconds = _FIRST_LOOK_SECONDS
+        if lock.exempt.message:
+            seconds = _URGENT_LOOK_SECONDS if is_urgent else _QUIET_SECONDS
         await asyncio.sleep(lock.watched_since + seconds - time.monotonic())
         return _exempt_writers(lock)
 

@@ -74,7 +74,7 @@ class ExpectedServers:
             name=identity_name(int(row["id"]), str(row["uuid"])),
             executed=parse_gtids(str(row["executed"] or ""), mariadb=dialect.mariadb),
         )
-        if why := why_other_server(expected, found):
+        if why := why_other_server(expected, found, self._identities.values()):
             raise OtherServerError(key, why)
 
     def stored(self, keys: Iterable[InstanceKey]) -> list[StoredIdentity]:

@@ -324,7 +324,9 @@ class ReturningServers:
 
     async def _pause_for_writers(self, server: Instance, master: Instance) -> list[str]:
         """Keep a server deposed while only its lock stops privileged clients from writing to it."""
-        if not (users := await self._runner.deposed_locks.recent_writers(server.key)):
+        is_blocked = master.semi_sync_master_enabled and not master.semi_sync_master_clients
+        is_urgent = is_blocked or master.durability.is_held
+        if not (users := await self._runner.deposed_locks.recent_writers(server.key, is_urgent=is_urgent)):
             return []
         return [
             f"clients of {', '.join(users)} keep trying to write to it, which read_only does not prevent: "

@@ -333,7 +333,7 @@ class Inventory(NamedInstances):
         ):
             self._reports.forget([key])  # only a full report brings its source back
         self._known.put_polled(known, merged)
-        self.semi_sync.moved(merged)
+        self.semi_sync.moved(known, merged)
         self._record_report(key, now)
         return merged if merged.last_check_outcome is CheckOutcome.OK else None
 

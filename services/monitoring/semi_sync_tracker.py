@@ -21,6 +21,7 @@ from services.planning.semi_sync.commit_holders import (
     may_be_out_of_order,
     without_stored_bounds,
 )
+from services.planning.semi_sync.shutdowns import with_shutdown_witness
 
 _EARLY_POLLS_SECONDS = 60.0
 _EARLY_CLUSTERS_MAX = 10
@@ -51,15 +52,17 @@ class SemiSyncTracker:
                 or master.durability.may_be_protected  # the record is stored before a poll shows the settings
             ):
                 self._touched.setdefault(key, master)
-                if not may_be_out_of_order(before, after):
+                if may_be_out_of_order(before, after):
+                    self._put(with_shutdown_witness(master, before, after))
+                else:
                     self._put(after_replica_poll(master, before, after, now))
         if after.departures or after.semi_sync_master_enabled or after.confirmed_alone.is_known:
             self._touched.setdefault(after.key, before)
 
-    def moved(self, instance: Instance) -> None:
+    def moved(self, before: Instance, instance: Instance) -> None:
         """Mark the affected masters for an update after a report in which only positions changed."""
         if instance.departures or _has_lapsed(instance):
-            self._touched.setdefault(instance.key, instance)
+            self._touched.setdefault(instance.key, before)
         master = self._known.all.get(instance.master_key)
         if master is not None and (_has_lapsed(master) or any(map(_awaits_replicas, master.departures))):
             self._touched.setdefault(master.key, master)
@@ -134,6 +137,7 @@ def _tracked_state(master: Instance) -> tuple[object, ...]:
         master.semi_sync_lapse_end,
         master.semi_sync_unbroken,
         master.confirmed_alone,
+        master.shut_down_at,
         master.is_shutdown_witnessed,
     )
 

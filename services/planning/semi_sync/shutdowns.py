@@ -14,7 +14,8 @@ from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.instance_fields import with_fields
 from services.planning.frozen_cluster import acknowledges
 
-_DUMP_THREAD_SECONDS = 8.0
+_CONNECT_SECONDS = 0.2
+"""A connection to a closed port fails at once."""
 _CLOSE_SECONDS = 30.0
 """A connection that ends later has timed out: ``replica_net_timeout`` is a minute by default."""
 _CANNOT_CONNECT = 2003
@@ -30,12 +31,26 @@ def with_shutdown_witness(master: Instance, before: Instance, after: Instance) -
     """Record on the master if these two polls of a replica show that it saw the shutdown."""
     if not may_have_confirmed_at_shutdown(master) or not master.semi_sync_master_status:
         return master  # without that status, commits were seen waiting
-    seconds = after.checked_at - master.shut_down_at
-    was_connected = before.receiver_state is ThreadState.RUNNING
-    is_in_time = -_DUMP_THREAD_SECONDS < seconds < (_CLOSE_SECONDS if was_connected else _DUMP_THREAD_SECONDS)
-    if is_in_time and _was_semi_sync_client(after, master) and _has_seen_close(after):
+    is_in_time = abs(after.checked_at - master.shut_down_at) < _CLOSE_SECONDS
+    if (
+        is_in_time
+        and _stayed_in_contact(before, after)
+        and _was_semi_sync_client(after, master)
+        and _has_seen_close(after)
+    ):
         return with_fields(master, {"is_shutdown_witnessed": True})
     return master
+
+
+def _stayed_in_contact(before: Instance, after: Instance) -> bool:
+    """Return whether the IO thread was connected, or just being restarted, at the earlier poll.
+
+    Once an attempt has hung or failed, a closed port only shows that the fault has ended.
+    """
+    if not before.seen_at or before.last_io_errno:  # a stored poll may be from before such an attempt
+        return False
+    is_connecting = before.receiver_state not in (ThreadState.RUNNING, ThreadState.STOPPED)
+    return not is_connecting or after.checked_at - before.checked_at < _CONNECT_SECONDS
 
 
 def _was_semi_sync_client(replica: Instance, master: Instance) -> bool:

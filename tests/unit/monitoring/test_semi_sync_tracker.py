@@ -282,7 +282,8 @@ TIMED_OUT = {**REFUSED, "last_io_error": "Can't connect to 'm:3306' (110)"}
         ([(2, CONNECTING), (0, REFUSED)], True),
         ([(9, REFUSED)], True),
         ([(3, TIMED_OUT)], False),
-        ([(3, TIMED_OUT), (8, REFUSED)], False),  # after the fault
+        ([(3, TIMED_OUT), (1, REFUSED)], False),  # after the fault
+        ([(2, CONNECTING), (1, REFUSED)], False),
         ([(60, REFUSED)], False),  # after replica_net_timeout
         ([(2, {**REFUSED, "semi_sync_replica_enabled": False})], False),
     ],
@@ -305,3 +306,14 @@ def test_the_shutdown_of_a_master_that_is_not_lossless_blocks_nothing(polls, fac
     polls.master("ab", **facts)
     polls.observe("m", CheckOutcome.REFUSED, is_shut_down=True)
     assert polls.can_fail_over()
+
+
+def test_a_shutdown_is_stored_and_still_blocks_after_a_restart_of_the_node(polls):
+    polls.replica("a", **CONNECTED)
+    (stored,) = polls.observe("m", CheckOutcome.REFUSED, is_shut_down=True).tracked
+    assert stored.shut_down_at
+    restart_node(polls)
+    polls.now = stored.shut_down_at + 5
+    polls.replica("a", **REFUSED)
+    polls.replica("b", **REFUSED)
+    assert not polls.can_fail_over()
