@@ -28,7 +28,10 @@ def _cluster_status(cluster: Any) -> int:
     status = _STATUS_BY_SEVERITY[cluster["Severity"]]
     if cluster.get("HasNodeFault") and status != _CRITICAL:
         return UNKNOWN
-    return UNKNOWN if status == _OK and cluster["State"] == "Unknown" else status
+    # Neither state has a finding of its own, and neither shows that clients can write.
+    return (
+        {"Unknown": UNKNOWN, "Recovering": _WARNING}.get(cluster["State"], _OK) if status == _OK else status
+    )
 
 
 def status_of(reply: Any) -> int:

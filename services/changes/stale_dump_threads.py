@@ -114,7 +114,8 @@ def find_dump_threads(
     }
     unexplained = [thread for thread, host in origins.items() if host not in other_hosts]
     by_address = [thread for thread, host in origins.items() if host in hosts]
-    return by_address or (unexplained if len(unexplained) <= len(absent) else [])
+    is_behind_nat = len({origins[thread] for thread in unexplained}) == 1
+    return by_address or (unexplained if is_behind_nat or len(unexplained) <= len(absent) else [])
 
 
 async def _names_and_addresses(replicas: Sequence[Instance]) -> set[str]:

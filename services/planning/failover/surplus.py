@@ -19,6 +19,7 @@ from services.planning.ranking import PromotionOption, rank
 
 MAX_ABANDONED_TRANSACTIONS = 1000
 _MAX_ABANDONED_BYTES = 2**20
+_SKIP_MARIADB_GTIDS = r"grep -avE '^/\*M?!100001 SET @@session.(gtid_seq_no|server_id)='"
 
 
 def check_abandoned_backlog(
@@ -92,7 +93,9 @@ def _how_to_extract(holder: Candidate, surplus: TransactionSet) -> str:
     log, last = ("binary", replica.self_coordinates) if is_logged else ("relay", replica.relaylog_coordinates)
     files = f"{last.log_file.rpartition('.')[0]}.[0-9]*"
     if isinstance(surplus, MariadbGtidSet):
-        command = f"mariadb-binlog --start-position={surplus.position_before()} {files}"
+        command = (
+            f"mariadb-binlog --start-position={surplus.position_before()} {files} | {_SKIP_MARIADB_GTIDS}"
+        )
     elif isinstance(surplus, LogPrefix):
         command = f"mysqlbinlog {files}"
     else:

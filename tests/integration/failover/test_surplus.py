@@ -78,9 +78,8 @@ async def test_a_small_surplus_holds_nothing_up_and_can_be_extracted(
     binary = request.getfixturevalue("mariadbd" if dialect(holder).mariadb else "mysqld")
     client, reader = client_programs(binary, tmp_path).values()
     _, arguments = re.search("`(.*) > lost.sql`", advice)[1].split(" ", 1)
-    renumber = r"grep -avE '^/\*M?!100001 SET @@session.(gtid_seq_no|server_id)='"
     login = f"--no-defaults --binary-mode -uroot -S {successor.variable('socket')}"
-    script = f"set -o pipefail; {reader} --no-defaults {arguments} | {renumber} | {client} {login}"
+    script = f"set -o pipefail; {reader} --no-defaults {arguments} | {client} {login}"
     directory = holder.variable("relay_log_basename").rpartition("/")[0]
     await asyncio.to_thread(subprocess.run, ["bash", "-c", script], cwd=directory, check=True, timeout=60)
     assert harness.rows(successor) == {1, 2, 3}

@@ -7,7 +7,7 @@ import pytest
 
 from api.cli import show
 from api.cli.main import main
-from api.cli.verdict_printer import VerdictPrinter
+from api.cli.verdict_printer import VerdictPrinter, status_of
 from services.leadership.raft.status import MemberStatus
 from services.model.instance import CheckOutcome, ThreadState
 from tests.unit.api.memory_node import ALONE, R1, R2, M, master, replica
@@ -100,3 +100,8 @@ async def test_a_semi_sync_master_that_has_just_ended_a_hang_is_not_fine_yet(run
     semi_sync = {"semi_sync_master_enabled": True, "semi_sync_master_status": True}
     top = {**semi_sync, "returned_at": master(M).checked_at - seconds}
     assert (await run(shop(top), "eu/shop"))[0] == status
+
+
+def test_a_cluster_is_not_ok_while_it_is_recovering():
+    cluster = {"Severity": "info", "State": "Recovering"}
+    assert status_of({"Cluster": cluster, "Standing": {"IsHealthy": True}}) == 1

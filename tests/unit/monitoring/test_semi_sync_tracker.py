@@ -200,6 +200,8 @@ def test_only_the_dump_thread_of_the_absent_replica_is_chosen():
     assert find_dump_threads(processes, absent, {"10.0.0.2"}, set()) == [2]
     assert find_dump_threads(processes, absent, {"b"}, {"10.0.0.1"}) == [2]
     assert find_dump_threads(processes, absent, {"b"}, {"a"}) == []
+    behind_nat = [process._replace(host="10.0.0.9:4000") for process in processes]
+    assert find_dump_threads(behind_nat, absent, {"b"}, {"a"}) == [1, 2]
 
 
 def test_a_lost_relay_log_is_remembered_through_a_later_outage(polls):
