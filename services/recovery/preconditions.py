@@ -164,11 +164,14 @@ class Preconditions:
         """Return a reason to wait while an unreachable replica that is ahead still has time to return."""
         span = self._failure_spans.get(finding.analyzed_instance_key)
         failed = view.instance(finding.analyzed_instance_key)
-        seconds = ahead_replica_wait_seconds(self._cluster_settings(view.cluster))
+        settings = self._cluster_settings(view.cluster)
+        seconds = ahead_replica_wait_seconds(settings)
         if span is None or failed is None or time.monotonic() - span.since >= seconds:
             return None
         replicas = view.replicas_of(failed.key)
-        ahead = find_ahead_replicas(failed, replicas)
+        ahead = find_ahead_replicas(
+            failed, replicas, may_give_up=settings.AheadReplicaWaitSeconds is not None
+        )
         if not ahead:
             return None
         if any(replica.is_last_check_valid and replica.checked_at < span.since for replica in replicas):

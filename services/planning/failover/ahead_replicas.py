@@ -16,6 +16,7 @@ from services.model.log_prefix import LogPrefix
 from services.model.plurals import pluralize
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
+from services.planning.frozen_cluster import acknowledges
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,13 +27,19 @@ class AheadReplica:
     what: str
 
 
-def find_ahead_replicas(failed: Instance, replicas: Sequence[Instance]) -> tuple[AheadReplica, ...]:
+def find_ahead_replicas(
+    failed: Instance, replicas: Sequence[Instance], *, may_give_up: bool = True
+) -> tuple[AheadReplica, ...]:
     """Return the unreachable replicas that were last seen with transactions that no reachable replica has.
 
-    Downtimed replicas are not expected back. Lossless semi-sync is left to failover rule 3.
+    Downtimed replicas are not expected back. Lossless semi-sync is left to failover rule 3, and so is a
+    semi-sync replica unless ``may_give_up``: the wait for it has no limit.
     """
     reachable = [replica for replica in replicas if replica.is_last_check_valid]
     down = [replica for replica in replicas if not replica.is_last_check_valid and not replica.is_downtimed]
+    is_semi_sync = failed.semi_sync_master_enabled and failed.semi_sync_master_status
+    if not may_give_up and is_semi_sync and failed.required_ack_count == 1:
+        down = [replica for replica in down if not acknowledges(replica)]
     if not down or not reachable or has_lossless_settings(failed):
         return ()
     none = empty_set_for(failed, reachable)

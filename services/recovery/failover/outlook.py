@@ -273,8 +273,8 @@ def _delays(
     if milliseconds:
         text = f"the failure must last {milliseconds} ms (FailureHoldDownMilliseconds)"
         yield Obstacle(Effect.DELAYS, Advice(text, kind=AdviceKind.HOLD_DOWN))
-    seconds = ahead_replica_wait_seconds(settings)
-    if seconds and (ahead := find_ahead_replicas(master, replicas)):
+    seconds, may_give_up = ahead_replica_wait_seconds(settings), settings.AheadReplicaWaitSeconds is not None
+    if seconds and (ahead := find_ahead_replicas(master, replicas, may_give_up=may_give_up)):
         names = ", ".join(f"{replica.key} ({replica.what})" for replica in ahead)
         text = f"a failover waits up to {seconds} s for unreachable replicas that are ahead: {names}"
         yield Obstacle(

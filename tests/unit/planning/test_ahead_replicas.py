@@ -58,3 +58,10 @@ def test_without_gtid_binlog_positions_are_compared() -> None:
 
     assert list(ahead(at("a", 400), at("b", 900, **UNREACHABLE))) == ["b"]
     assert ahead(at("a", 900), at("b", 400, **UNREACHABLE)) == {}
+
+
+def test_no_time_limit_is_announced_for_a_semi_sync_replica_that_blocks_the_failover():
+    failed = master(**LOSSLESS | {"semi_sync_master_timeout_ms": 10000})
+    replicas = [replica("a"), replica("b", "m:1-9", semi_sync_replica_enabled=True, **UNREACHABLE)]
+    assert find_ahead_replicas(failed, replicas)
+    assert not find_ahead_replicas(failed, replicas, may_give_up=False)
