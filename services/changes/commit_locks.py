@@ -31,7 +31,7 @@ from services.mysql.clients.exempt_accounts import ExemptAccounts
 from services.mysql.clients.processes import (
     Process,
 )
-from services.mysql.clients.statement_kinds import changes_replication
+from services.mysql.clients.statement_kinds import changes_accounts, changes_replication
 from services.mysql.connection import Connection, Login, Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
@@ -130,10 +130,16 @@ class CommitLock:
         clients = await list_clients(self.session)
         self._connected |= {client.user for client in clients}
         blocked = (client for client in clients if client.waits_for_read_lock)
-        if waiting := [client for client in blocked if not changes_replication(client.statement)]:
+        if waiting := [client for client in blocked if not self._is_let_through(client)]:
             self._writers |= dict.fromkeys((client.user for client in waiting), time.monotonic())
             await kill_sessions(self.session, waiting, step=_STEP)
         return bool(waiting)
+
+    def _is_let_through(self, process: Process) -> bool:
+        """Return whether it runs a DBA's statement. A deposed master may need a GRANT for its rebuild."""
+        return changes_replication(process.statement) or (
+            self.is_kept and changes_accounts(process.statement)
+        )
 
     async def _let_replication_change(self) -> None:
         processes = await self.session.processes()
@@ -144,7 +150,7 @@ class CommitLock:
                     if thread.is_applier(mariadb=self.session.dialect.mariadb):  # its transaction rolls back
                         await self.session.act(f"KILL {thread.id}", step=_STEP)
         # gtid_slave_pos is stored in a table. The moment without the lock is safe only if no writer uses it.
-        is_needed = any(changes_replication(process.statement) for process in blocked)
+        is_needed = any(map(self._is_let_through, blocked))
         if is_needed and self.is_held and not self._has_writers():
             try:
                 await self.session.read_all("UNLOCK TABLES", LOCK_COMMITS)

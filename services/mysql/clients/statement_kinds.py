@@ -25,6 +25,11 @@ _REPLICATION = re.compile(
     r"\s*(?:SET\s+(?:GLOBAL\s+|@@global\.)gtid_slave_pos|CHANGE\s+MASTER|RESET\s+(?:SLAVE|REPLICA))\b",
     re.IGNORECASE,
 )
+_ACCOUNTS = re.compile(r"\s*(?:GRANT|REVOKE|(?:CREATE|ALTER|DROP)\s+USER|SET\s+PASSWORD)\b", re.IGNORECASE)
+
+
+def changes_accounts(statement: str) -> bool:
+    return bool(_ACCOUNTS.match(statement))
 
 
 def changes_replication(statement: str) -> bool:

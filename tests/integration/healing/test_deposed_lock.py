@@ -174,3 +174,12 @@ def test_the_lock_does_not_hold_up_a_rebuild(cluster):
     assert [one["State"] for one in cluster.operations("rebuild")] == ["done"]
     new.execute("INSERT INTO app.written VALUES (-1, 0)")
     cluster.until(lambda: rows_of(old) == {-1})
+
+
+@long
+def test_the_grant_that_a_rebuild_needs_gets_past_the_lock(cluster):
+    old, _ = depose(cluster, RejoinPolicy="none")
+    cluster.until(lambda: is_locked(old))
+    old.execute("SET sql_log_bin = 0", "GRANT SHOW VIEW, EVENT ON *.* TO orchestray")
+    assert "EVENT" in str(old.query("SHOW GRANTS FOR orchestray"))
+    assert is_locked(old)
