@@ -287,14 +287,15 @@ class ReturningServers:
             return False  # the server was repaired in the meantime
         if policy in _AUTOMATIC and is_comparable and not mismatch:
             pauses = await self._rebuilds.deletions.pauses(loss.cluster_id, server, master)
-            pauses += await self._pause_for_writers(server, master)
+            extra = extra_transactions(server, master)
+            if policy == "rebuild" or settings.RejoinByRewind or not extra:  # or else it only advises
+                pauses += await self._pause_for_writers(server, master)
             if policy == "rebuild" and not pauses and await self._copy_after_failed_rewind(server, lease):
                 return True
             if master.leftover_source == server.key:  # a rejoin or rebuild would remove that channel
                 pauses = [*pauses, leftover_channel_advice(master)]
             if pauses := [*pauses, *manual_changes(server, master)]:
                 raise RebuildPausedError(Advice(joined(pauses), advice))
-            extra = extra_transactions(server, master)
             if extra and settings.RejoinByRewind and await self._try_rewind(server, view, loss, lease):
                 return True
             if policy == "rebuild" and (extra or purged or needs_purged_logs(server, master)):
