@@ -472,7 +472,7 @@ async def test_without_lossless_semi_sync_a_hung_replica_is_tried_only_once_befo
 ) -> None:
     node = nodes[0]
     hangs, _ = harness.replicas
-    seen = replace(harness.seen[harness.master.key], semi_sync_master_timeout_ms=10_000)
+    seen = replace(harness.seen[harness.master.key], semi_sync_master_enabled=False)
     node.order = replace(node.order, seen=(seen, *node.order.seen[1:]))
     harness.master.kill()
     view = await node.view()

@@ -162,7 +162,7 @@ async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_
         gone.pause()
     else:
         gone.kill()
-    outcome = await harness.recover()
+    outcome = await harness.recover(PromotionPolicy(gives_up_unreachable=True))
     if how == "hangs":
         gone.resume()
     others = [server for server in harness.replicas if server is not gone]

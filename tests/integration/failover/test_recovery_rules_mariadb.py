@@ -276,7 +276,7 @@ async def test_without_lossless_semi_sync_an_unreachable_replica_is_reported_as_
     await harness.poll_all()
     harness.master.kill()
     gone.kill()
-    outcome = await harness.recover()
+    outcome = await harness.recover(PromotionPolicy(gives_up_unreachable=True))
     harness.assert_sound(outcome, lost=[gone])
     assert any(str(gone.key) in line and "is lost" in line for line in harness.journal.messages)
 
