@@ -80,7 +80,9 @@ def critical_lines(log: str) -> list[Violation]:
 
 def _exits_with_0(standing: dict, cluster: dict) -> bool:
     is_node_sound = standing["IsHealthy"] and not (standing.get("Faults") or cluster.get("HasNodeFault"))
-    return is_node_sound and cluster["Severity"] == "info" and cluster["State"] != "Unknown"
+    return (
+        is_node_sound and cluster["Severity"] == "info" and cluster["State"] not in ("Unknown", "Recovering")
+    )
 
 
 class ShowWatch:

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from services.host.ports import free_port, is_free
-from services.integrations.proxies.haproxy_configuration import without_cut_off_rule
 from services.sandbox.processes import spawn
 from tests.support.waiting import wait_until
 
@@ -22,6 +21,9 @@ _START_SECONDS = 10
 
 def _template_section(listener: str) -> str:
     """Return a listener of the template so that it runs alone, with host names as addresses, or ""."""
+    # The trials import this module, and must not load the product's decision code.
+    from services.integrations.proxies.haproxy_configuration import without_cut_off_rule
+
     text = (_DOCUMENTATION.parent / "deploy" / "haproxy" / "routing.cfg").read_text()
     text = without_cut_off_rule(text)  # it needs the other sections
     names = f"{listener}|writer-pause" if listener == "orders-writer" else listener
