@@ -24,6 +24,8 @@ from services.planning.timing import Timing
 _POOL_LOCK_WAIT_SECONDS = 0.3
 """A full pool must be widened before the next witness test cancels the attempt."""
 _STANDBY_SECONDS = 0.15
+_RESTART_SECONDS = 0.05
+"""No server is replaced faster than this."""
 
 
 class Sessions:
@@ -93,7 +95,9 @@ class Sessions:
         try:
             if self.get_if_ready(key) is not None:
                 with suppress(LostError):
-                    await self.on(key)
+                    session = await self.on(key)
+                    if session.idle_seconds > _RESTART_SECONDS:  # only its next ping would notice a restart
+                        await session.read_clock(timeout=self._timing.statement)
                     return
             server = await PolledServer.connect(key, self._login, timeout=self._timing.reconnect)
 

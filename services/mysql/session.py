@@ -551,6 +551,10 @@ class FencedSession:
         return self._connection.thread_id
 
     @property
+    def idle_seconds(self) -> float:
+        return 0.0 if self._mutex.locked() else time.monotonic() - self._used_at
+
+    @property
     def closed(self) -> bool:
         return self._connection.closed
 
