@@ -22,6 +22,14 @@ def confirm_by_kill(cluster, master):
     wait_for_finding(cluster, master, "has confirmed commits that no replica has")
 
 
+def assert_returns_as_master_without_loss(cluster, master):
+    master.start()
+    cluster.wait_for_write(60)
+    assert cluster.master() is master
+    cluster.writers.stop()
+    assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(master)
+
+
 def test_a_mariadb_master_is_not_replaced_after_a_kill_has_confirmed_commits(mariadbd):
     with firewalled_cluster(mariadbd) as cluster:
         master = cluster.start_node().wait_settled()
@@ -31,11 +39,7 @@ def test_a_mariadb_master_is_not_replaced_after_a_kill_has_confirmed_commits(mar
             confirm_by_kill(cluster, master)
             master.kill()
             wait_for_refusal(cluster, "has confirmed commits without a replica")
-        master.start()
-        cluster.wait_for_write(60)
-        assert cluster.master() is master
-        cluster.writers.stop()
-        assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(master)
+        assert_returns_as_master_without_loss(cluster, master)
 
 
 def test_that_master_is_replaced_again_once_a_replica_has_them(mariadbd):
@@ -59,11 +63,7 @@ def test_a_mysql_master_that_is_shut_down_just_after_a_partition_is_not_replaced
             cluster.until(lambda: waiting_commits(master))
             master.stop()
         wait_for_refusal(cluster, "no semi-sync replica saw it close")
-        master.start()
-        cluster.wait_for_write(60)
-        assert cluster.master() is master
-        cluster.writers.stop()
-        assert {row for row, _, _ in cluster.writers.acknowledged} <= rows_of(master)
+        assert_returns_as_master_without_loss(cluster, master)
 
 
 def test_commits_that_a_shutdown_confirms_after_the_failover_are_not_deleted(mysqld):
