@@ -25,7 +25,7 @@ def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
         fence_required=settings.FenceProcessesRequired,
         lag_limit_seconds=60 * settings.FailMasterPromotionOnLagMinutes,
         delay_limit_seconds=settings.ReasonableReplicationLagSeconds,
-        gives_up_unreachable=settings.AheadReplicaWaitSeconds is not None,
+        gives_up_unreachable=gives_up_unreachable(settings),
         lower_version_allowed=settings.LowerReplicaVersionAllowed,
         must_promote_co_master=settings.CoMasterRecoveryMustPromoteOtherCoMaster,
         takeover_lag_seconds=settings.ReasonableMaintenanceReplicationLagSeconds,
@@ -33,6 +33,10 @@ def promotion_policy(settings: EffectiveSettings) -> PromotionPolicy:
         durability=durability_policy(settings),
         detach_promoted=settings.MasterFailoverDetachReplicaMasterHost,
     )
+
+
+def gives_up_unreachable(settings: Settings) -> bool:
+    return settings.AheadReplicaWaitSeconds is not None
 
 
 def ahead_replica_wait_seconds(settings: Settings) -> int:

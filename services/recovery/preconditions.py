@@ -26,7 +26,7 @@ from services.model.topology.tree import Cluster
 from services.planning.failover.ahead_replicas import find_ahead_replicas
 from services.planning.failover.rehearsal import rehearse
 from services.planning.plan import Refusal
-from services.policies.recovery import ahead_replica_wait_seconds, promotion_policy
+from services.policies.recovery import ahead_replica_wait_seconds, gives_up_unreachable, promotion_policy
 from services.recovery.exclusions import exclusions
 from services.recovery.failover.unusable_masters import why_not_replace
 from services.store.registrations import RegistrationStore
@@ -169,9 +169,7 @@ class Preconditions:
         if span is None or failed is None or time.monotonic() - span.since >= seconds:
             return None
         replicas = view.replicas_of(failed.key)
-        ahead = find_ahead_replicas(
-            failed, replicas, may_give_up=settings.AheadReplicaWaitSeconds is not None
-        )
+        ahead = find_ahead_replicas(failed, replicas, may_give_up=gives_up_unreachable(settings))
         if not ahead:
             return None
         if any(replica.is_last_check_valid and replica.checked_at < span.since for replica in replicas):

@@ -28,7 +28,7 @@ class Revokes:
         self._options, self._node_user = options, node_user
         self._accounts = {server.key: admin.exempt_accounts(server) for server in found.servers}
         self._all = [account for accounts in self._accounts.values() for account in accounts]
-        self._in_question = list(dict.fromkeys(_name(one) for one in self._all if not self._is_expected(one)))
+        self._in_question = sorted({_name(one) for one in self._all if not self._is_expected(one)})
 
     def _is_expected(self, account: ExemptAccount) -> bool:
         """The survey has used the administrator's login, so it expects that one instead of the node's."""

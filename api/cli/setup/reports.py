@@ -13,7 +13,7 @@ from api.cli.check_report import step_to_wire
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.node_keys import is_agent_listening, is_api_local
 from api.cli.setup.option_folder import OptionFolder
-from api.cli.setup.options import PACKAGED_CONFIG, Options
+from api.cli.setup.options import NO_ADMINISTRATORS, PACKAGED_CONFIG, Options
 from api.cli.setup.planning import Proposal
 from api.cli.setup.terminal import say
 from services.config import Settings, changed_keys, needs_restart, settings_for
@@ -168,8 +168,8 @@ class Remainder:
         words += ["--config", str(self._config.path)] if self._config.path != PACKAGED_CONFIG else []
         words += ["--admin-file", str(options.admin_file)] if options.admin_file else []
         words += (word for host in options.not_a_server for word in ("--not-a-server", host))
-        if options.administrators:
-            words += ["--administrators", ",".join(options.administrators)]
+        if options.administrators is not None:
+            words += ["--administrators", ",".join(options.administrators) or NO_ADMINISTRATORS]
         words += ["--no-haproxy"] if options.no_haproxy else []
         words += ["--manual-semi-sync"] if options.manual_semi_sync else []
         return SetupStep(Action.MANUAL, text, lines=(shlex.join([*words, *flags]),))

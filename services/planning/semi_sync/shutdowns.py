@@ -20,7 +20,7 @@ _CLOSE_SECONDS = 30.0
 """A connection that ends later has timed out: ``replica_net_timeout`` is a minute by default."""
 _CANNOT_CONNECT = 2003
 _SYSTEM_ERROR = re.compile(r"\((\d+)\)\s*$")
-_CONNECTION_REFUSED = "111"
+_CONNECTION_REFUSED = frozenset({"111", "61", "10061"})  # Linux; BSD and macOS; Windows
 
 
 def may_have_confirmed_at_shutdown(master: Instance) -> bool:
@@ -66,4 +66,4 @@ def _has_seen_close(replica: Instance) -> bool:
     system_error = _SYSTEM_ERROR.search(replica.last_io_error)
     if replica.last_io_errno != _CANNOT_CONNECT or system_error is None:  # MySQL 5.7 shows none
         return True
-    return system_error[1] == _CONNECTION_REFUSED
+    return system_error[1] in _CONNECTION_REFUSED

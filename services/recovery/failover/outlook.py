@@ -32,7 +32,7 @@ from services.planning.failover.rehearsal import Rehearsal, rehearse
 from services.planning.failover.survival import OutagePrediction, Outcome, predict_outages, while_paused
 from services.planning.plan import FailoverPlan
 from services.policies.analysis import analysis_policy
-from services.policies.recovery import ahead_replica_wait_seconds, promotion_policy
+from services.policies.recovery import ahead_replica_wait_seconds, gives_up_unreachable, promotion_policy
 from services.recovery.exclusions import exclusions
 from services.recovery.failover.shared_hosts import servers_on_host, without_node
 from services.recovery.preconditions import RECOVERED_CODES
@@ -273,7 +273,7 @@ def _delays(
     if milliseconds:
         text = f"the failure must last {milliseconds} ms (FailureHoldDownMilliseconds)"
         yield Obstacle(Effect.DELAYS, Advice(text, kind=AdviceKind.HOLD_DOWN))
-    seconds, may_give_up = ahead_replica_wait_seconds(settings), settings.AheadReplicaWaitSeconds is not None
+    seconds, may_give_up = ahead_replica_wait_seconds(settings), gives_up_unreachable(settings)
     if seconds and (ahead := find_ahead_replicas(master, replicas, may_give_up=may_give_up)):
         names = ", ".join(f"{replica.key} ({replica.what})" for replica in ahead)
         text = f"a failover waits up to {seconds} s for unreachable replicas that are ahead: {names}"

@@ -1,5 +1,7 @@
 """``orchestray setup`` revokes the privilege to write despite read_only, except from administrators."""
 
+import re
+
 import pymysql
 import pytest
 
@@ -38,7 +40,8 @@ def assert_cannot_write(replica, user, *statements):
 
 def test_only_the_accounts_that_are_no_administrators_lose_the_privilege(person):
     master, replica = person.topology.servers
-    run_unlogged(master, f"GRANT ALL ON *.* TO stray IDENTIFIED BY '{PASSWORD}'")
+    last_surveyed = max(master, replica, key=lambda server: server.key)
+    run_unlogged(last_surveyed, f"GRANT ALL ON *.* TO stray IDENTIFIED BY '{PASSWORD}'")
     answers = person.answers[:-2]
     assert_refused(
         person, *answers, saying="pass --administrators .*: ops@%, orchestray@%, stray@%, wiki@%\n"
@@ -61,6 +64,12 @@ def test_it_asks_for_each_account(person):
     output = at_terminal(person.words(*person.answers[:-2]), questions)
     assert "--administrators ops@%" in output
     assert exempt_users(person.topology.master) == {"ops", "keeper", "dba", "node"}
+
+
+@pytest.mark.long
+def test_the_next_command_repeats_that_there_are_no_administrators(person):
+    done = person.run(*person.answers[:-2], "--administrators", "none")
+    assert re.search("orchestray setup .* --administrators none", done.stdout), done.stdout + done.stderr
 
 
 @pytest.mark.long
