@@ -19,7 +19,7 @@ from starlette.middleware.gzip import GZipMiddleware
 from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from api.auth import AuthenticationMiddleware
+from api.admission import AdmissionMiddleware, OpenPaths
 from api.client_certificates import ClientCertificateMiddleware
 from api.exposition.requests import RequestCounter
 from api.forwarding import ForwardedRequestMiddleware
@@ -79,6 +79,8 @@ from services.store.errors import StoreError
 _log = structlog.get_logger(__name__)
 
 _STATUS_PATH = "/api/status"
+_CHECKS = ("lb-check", "leader-check", "status", "health")
+_PROXY_CHECKS = ("_ping", "routed-leader-check", "raft-health")
 _NAME_LOOKUP_SECONDS = 2.0
 _API_MODULES = (
     instances,
@@ -144,10 +146,9 @@ def create_app(node_behind: Node) -> FastAPI:
         app.add_exception_handler(kind, _handle_request_error)
     # The middleware added last is the outermost.
     app.add_middleware(
-        AuthenticationMiddleware,
+        AdmissionMiddleware,
         node=node_behind,
-        public={base + path for base in bases for path in health.PATHS},
-        metrics={base + path for base in bases for path in prometheus.PATHS},
+        paths=_open_paths(settings, prefix, bases),
         failures=app.state.api.failed_logins,
     )
     status_paths = {path for base in bases for path in _status_paths(base, settings)}
@@ -159,9 +160,25 @@ def create_app(node_behind: Node) -> FastAPI:
     return app
 
 
+def _open_paths(settings: Settings, prefix: str, bases: set[str]) -> OpenPaths:
+    return OpenPaths(
+        public={base + path for base in bases for path in health.PATHS},
+        metrics={base + path for base in bases for path in prometheus.PATHS},
+        checks={_status_path(settings, prefix), *(f"{prefix}/api/{check}" for check in _CHECKS)},
+        proxy_checks={f"{prefix}/api/{check}" for check in _PROXY_CHECKS},
+        login=f"{prefix}/{login.PATH}",
+    )
+
+
+def _status_path(settings: Settings, prefix: str) -> str:
+    """Any path but the default is used as configured, without the prefix."""
+    path = settings.StatusEndpoint.rstrip("/")
+    return prefix + path if path == _STATUS_PATH else path
+
+
 def _status_paths(prefix: str, settings: Settings) -> tuple[str, ...]:
     """Return the health check paths that load balancers and kubelets request."""
-    checks = (f"{prefix}/api/{check}" for check in ("lb-check", "leader-check", "status", "health"))
+    checks = (f"{prefix}/api/{check}" for check in _CHECKS)
     return (
         *checks,
         prefix + CHALLENGE_PATH,
@@ -172,10 +189,7 @@ def _status_paths(prefix: str, settings: Settings) -> tuple[str, ...]:
 
 def _add_routes(app: FastAPI, settings: Settings, prefix: str, monitoring_bases: set[str]) -> None:
     status = read_router()
-    status_path = settings.StatusEndpoint.rstrip("/")
-    if status_path == _STATUS_PATH:
-        status_path = prefix + _STATUS_PATH  # any other path is used as configured, without the prefix
-    route(status, status_path.removeprefix("/"), reply=node.STATUS)(node.status)
+    route(status, _status_path(settings, prefix).removeprefix("/"), reply=node.STATUS)(node.status)
     served = [("", status)]
     for name in _ROUTER_NAMES:
         served += [

@@ -20,6 +20,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from services.config import Settings
 from services.host.limits import raise_open_file_limit
 from services.host.ports import unmapped
+from services.host.socket_owner import PEER_USER, peer_user
 from services.host.tls_errors import isolate_errors
 from services.host.tls_files import current_context, file_stamp
 from services.model.request_errors import MAX_HEAD_BYTES
@@ -86,13 +87,14 @@ class _Connection(H11Protocol):
     """The path of this node's certificate if mutual TLS is enabled, otherwise empty."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        raw = transport.get_extra_info("socket")
+        self.app_state = {**self.app_state, PEER_USER: peer_user(raw)}
         if self.certificate_file:
-            self.app_state = {**self.app_state, **self._certificate_state(transport)}
+            self.app_state |= self._certificate_state(transport)
         super().connection_made(transport)
         if self.client:  # access rules and the audit log use this address
             self.client = unmapped(self.client[0]), self.client[1]
         with contextlib.suppress(OSError):  # the client has already disconnected
-            raw = transport.get_extra_info("socket")
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * _READ_SECONDS)
         self._update_request_timer()
         if len(self.connections) > self.most:

@@ -11,8 +11,9 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from api.cli.client.endpoint import find_api
 from api.cli.client.http import Api, mask_credentials, parse_endpoint
-from api.cli.client.options import ClientError
+from api.cli.client.options import ClientError, Options
 from services.model.escaping import one_line
 
 Instance = Mapping[str, Any]
@@ -45,12 +46,10 @@ def run(words: Sequence[str]) -> int:
         args = parser.parse_args(words)
     except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
-    own = args.api or os.environ.get("ORCHESTRATOR_API") or "http://localhost:3000"
+    own = (args.api or os.environ.get("ORCHESTRATOR_API", "")).split()[:1]
     try:
-        here, there = (
-            parse_endpoint(own.split()[0], auth=args.auth),
-            parse_endpoint(args.other, auth=args.with_auth),
-        )
+        here = find_api(Options(api="".join(own), auth=args.auth))
+        there = parse_endpoint(args.other, auth=args.with_auth)
         lines = list(differences(_fetch_state(here), _fetch_state(there)))
     except ClientError as error:
         print(f"orchestray: {error}", file=sys.stderr)

@@ -9,7 +9,8 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
-from api.cli.client.http import Api, NoSuchRouteError, choose_api, mask_credentials, parse_endpoint
+from api.cli.client.endpoint import find_api
+from api.cli.client.http import Api, NoSuchRouteError, mask_credentials, parse_endpoint
 from api.cli.client.options import ClientError, Options, parse
 from api.cli.client.profile import environment_with_profile
 from services.integrations.proxies.haproxy_configuration import WRITER_PORT, AgentNode, ProxiedCluster
@@ -29,7 +30,7 @@ def read_addresses(
     """Return the named clusters and all nodes. Raises ValueError."""
     try:
         options = parse(client_words, environment_with_profile(os.environ))
-        api = choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=False)
+        api = find_api(options, changes=False)
         nodes = _read_nodes(api, options, warn)
         clusters = [_read_cluster(api, hint, index) for index, hint in enumerate(hints)]
     except NoSuchRouteError, KeyError, TypeError:

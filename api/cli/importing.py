@@ -9,9 +9,11 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
-from api.cli.client.http import Api, choose_api
+from api.cli.client.endpoint import find_api
+from api.cli.client.http import Api
 from api.cli.client.options import ClientError, parse
 from api.cli.client.profile import environment_with_profile
 from services.config import ConfigurationError, Settings, load
@@ -50,7 +52,7 @@ def run(words: Sequence[str]) -> int:
             lines = _dry_run_report(contents)
         else:
             options = parse(["-U", args.api], environment_with_profile(os.environ))
-            api = choose_api(options.api, auth=args.auth or options.auth, header=options.headers_auth)
+            api = find_api(replace(options, auth=args.auth or options.auth))
             lines = _send_to_node(contents, api)
     except (ClientError, ConfigurationError, StoreError) as error:
         print(f"orchestray: {error}", file=sys.stderr)

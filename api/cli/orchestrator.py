@@ -118,25 +118,18 @@ def _run_client(line: _CommandLine, options: dict[str, str]) -> int:
         print("orchestrator: -skip-unresolve has no effect: registered host names are used", file=sys.stderr)
     if line.configuration:
         line.client += ["--config", line.configuration]
+    node = None
     if not os.environ.get("ORCHESTRATOR_API"):
         try:
-            settings = load([Path(line.configuration)] if line.configuration else None).settings
-            line.client += ["-D", str(settings.DefaultInstancePort)]
-            if settings.AuthenticationMethod == "token":
-                from api.cli.access_token import cookie_header
-
-                os.environ["ORCHESTRATOR_AUTH_USER_HEADER"] = cookie_header(settings)
+            node = load([Path(line.configuration)] if line.configuration else None).settings
         except ConfigurationError as error:
             print(f"orchestrator: {error}", file=sys.stderr)
             return 1
-        os.environ["ORCHESTRATOR_API"] = settings.own_url
-        if settings.AuthenticationMethod in ("basic", "multi") and not os.environ.get(
-            "ORCHESTRATOR_AUTH_USER"
-        ):
-            os.environ["ORCHESTRATOR_AUTH_USER"] = settings.HTTPAuthUser
-            os.environ["ORCHESTRATOR_AUTH_PASSWORD"] = settings.HTTPAuthPassword.reveal()
+        line.client += ["-D", str(node.DefaultInstancePort)]
     commands = {**COMMANDS, **{name: replace(COMMANDS[name], **own) for name, own in _DIFFERENCES.items()}}
-    return max(client.run([*line.client, *instance], commands) for instance in _instance_arguments(options))
+    return max(
+        client.run([*line.client, *instance], commands, node) for instance in _instance_arguments(options)
+    )
 
 
 def _instance_arguments(options: dict[str, str]) -> list[list[str]]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import base64
+import contextlib
 import http.client
 import json
 import ssl
@@ -10,14 +10,48 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any
 
+from api.cli.client.http import Api, parse_endpoint
 from api.cli.client.unix_socket import SCHEME, UnixConnection
-from services.config import Settings
+from services.config import ConfigurationError, Settings
 from services.host.tls_files import client_context, current_context
+from services.model.request_errors import OWN_USER_HEADER
 
 _MAX_REPLY_BYTES = 16 * 1024 * 1024
 _EVENT_WAIT_SECONDS = 20
+_OWN_USER = f"{OWN_USER_HEADER}: true"
+
+
+def own_api(settings: Settings, *, auth: str = "", header: str = "") -> Api:
+    """Return the node's API for the client. Raises OSError if its certificate cannot be read."""
+    if settings.AuthenticationMethod == "token" and not header:
+        from api.cli.access_token import cookie_header
+
+        with contextlib.suppress(ConfigurationError):  # a user who cannot read the store may still look
+            header = cookie_header(settings)
+    api = parse_endpoint(settings.own_url, auth=auth or _login(settings), header=header or _OWN_USER)
+    return replace(api, tls=_context(settings) if settings.UseSSL else None)
+
+
+def _login(settings: Settings) -> str:
+    has_password = settings.AuthenticationMethod in ("basic", "multi")
+    return f"{settings.HTTPAuthUser}:{settings.HTTPAuthPassword.reveal()}" if has_password else ""
+
+
+def _context(settings: Settings) -> ssl.SSLContext:
+    """Trust the node's own certificate. Skip the host name check, as it need not name 127.0.0.1."""
+
+    def make() -> ssl.SSLContext:
+        context = client_context(settings.SSLCertFile)
+        context.check_hostname = False
+        if settings.UseMutualTLS:
+            context.load_cert_chain(settings.SSLCertFile, settings.SSLPrivateKeyFile or None)
+        return context
+
+    files = settings.SSLCertFile, settings.SSLPrivateKeyFile
+    return current_context(("own node", settings.UseMutualTLS), files, make)
 
 
 class _UnixHandler(urllib.request.AbstractHTTPHandler):
@@ -32,33 +66,19 @@ class LocalNodeClient:
 
     def __init__(self, settings: Settings) -> None:
         self._url = settings.own_url
-        self._headers = {}
-        if settings.AuthenticationMethod in ("basic", "multi"):
-            pair = f"{settings.HTTPAuthUser}:{settings.HTTPAuthPassword.reveal()}"
-            self._headers["Authorization"] = "Basic " + base64.b64encode(pair.encode()).decode()
+        self._headers = parse_endpoint(self._url, auth=_login(settings), header=_OWN_USER).headers
         self._settings = settings
         self._opener()  # fail early if the TLS files are unusable
 
     def _opener(self) -> urllib.request.OpenerDirector:
         handlers: list[urllib.request.BaseHandler] = [urllib.request.ProxyHandler({}), _UnixHandler()]
         if self._settings.UseSSL:
-            files = self._settings.SSLCertFile, self._settings.SSLPrivateKeyFile
-            context = current_context(("own node", self._settings.UseMutualTLS), files, self._new_context)
-            handlers.append(urllib.request.HTTPSHandler(context=context))
+            handlers.append(urllib.request.HTTPSHandler(context=_context(self._settings)))
         return urllib.request.build_opener(*handlers)
-
-    def _new_context(self) -> ssl.SSLContext:
-        """Trust the node's own certificate. Skip the host name check, as it is not issued for 127.0.0.1."""
-        settings = self._settings
-        context = client_context(settings.SSLCertFile)
-        context.check_hostname = False
-        if settings.UseMutualTLS:
-            context.load_cert_chain(settings.SSLCertFile, settings.SSLPrivateKeyFile or None)
-        return context
 
     def get(self, path: str, timeout: float) -> Any:
         """Request a path and return the parsed JSON. Raises OSError, ValueError or HTTPException."""
-        request = urllib.request.Request(f"{self._url}/{path}", headers=self._headers)  # noqa: S310
+        request = urllib.request.Request(f"{self._url}/{path}", headers=dict(self._headers))  # noqa: S310
         try:
             with self._opener().open(request, timeout=timeout) as reply:
                 return json.loads(reply.read(_MAX_REPLY_BYTES))

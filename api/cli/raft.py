@@ -9,7 +9,8 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from api.cli.client.http import Api, NoSuchRouteError, choose_api
+from api.cli.client.endpoint import find_api
+from api.cli.client.http import Api, NoSuchRouteError
 from api.cli.client.options import ClientError, parse
 from api.cli.client.profile import environment_with_profile
 
@@ -62,7 +63,7 @@ def _api_from_options(options: Sequence[str], *, changes: bool) -> Api:
     parsed = parse(options, environment_with_profile(os.environ))
     if parsed.leftover or parsed.dry_run:
         raise ClientError(f"unexpected {' '.join(parsed.leftover) or '--dry-run'}; nothing was done")
-    return choose_api(parsed.api, auth=parsed.auth, header=parsed.headers_auth, changes=changes)
+    return find_api(parsed, changes=changes)
 
 
 def _get(api: Api, path: str, *, changes: bool = False) -> Any:

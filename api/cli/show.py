@@ -11,7 +11,8 @@ from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
-from api.cli.client.http import Api, NoSuchRouteError, choose_api
+from api.cli.client.endpoint import find_api
+from api.cli.client.http import Api, NoSuchRouteError
 from api.cli.client.options import ClientError, Options, parse
 from api.cli.client.profile import environment_with_profile
 from api.cli.closed_pipe import discard_output
@@ -19,7 +20,7 @@ from api.cli.verdict_printer import UNKNOWN, VerdictPrinter, status_of
 from services.model.escaping import one_line
 
 _HELP = """\
-usage: orchestray show [CLUSTER] [--json] [-U URL] [-b USER:PASSWORD] [-e NAME:VALUE]
+usage: orchestray show [CLUSTER] [--json] [-U URL] [-b USER:PASSWORD] [-e NAME:VALUE] [--config FILE]
 
 Without a cluster, prints one line for each, worst first. With the alias or name of a cluster, or the
 host:port of one of its servers, prints its tree, each finding with its reason and remedy, the running
@@ -28,6 +29,7 @@ operations, and what would happen if the master died.
 Exits with 0 if all is fine, 1 for a warning, 2 for a critical finding, and 3 if that is unknown.
 Colour is used on a terminal, unless NO_COLOR is set."""
 _MAX_WIDTH = 120
+_OPTIONS = ("api", "auth", "headers_auth", "config", "alias", "wants_help")
 
 
 def run(words: Sequence[str]) -> int:
@@ -36,9 +38,7 @@ def run(words: Sequence[str]) -> int:
         if options.wants_help:
             print(_HELP)
             return 0
-        reply = _read(
-            choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=False), hint
-        )
+        reply = _read(find_api(options, changes=False), hint)
         status = status_of(reply)
         is_terminal = sys.stdout.isatty()
         printer = VerdictPrinter(
@@ -72,7 +72,7 @@ def _parse(words: list[str]) -> tuple[str, Options]:
     options = parse([*words[: len(words) - len(first.leftover)], *rest], environment)
     hints += filter(None, (options.alias, *options.leftover))
     plain = parse([], environment)
-    allowed = {name: getattr(plain, name) for name in ("api", "auth", "headers_auth", "alias", "wants_help")}
+    allowed = {name: getattr(plain, name) for name in _OPTIONS}
     if len(hints) > 1 or replace(options, **allowed) != plain:
         raise ClientError(_HELP.partition("\n")[0])
     return next(iter(hints), ""), options

@@ -20,6 +20,7 @@ from api.auth import Caller, why_change_denied
 from api.change_rate import ChangeRateLimiter
 from api.exposition.requests import RequestTotals
 from api.failed_logins import FailedLogins
+from api.local_callers import Origin
 from api.replies import JsonText, SnapshotCache, cached, envelope, envelope_json
 from api.routes.descriptions import DESCRIPTIONS
 from api.stream import Broadcast
@@ -246,16 +247,8 @@ class Call:
         return int(text) if _NUMBER.fullmatch(text) else 0
 
     def why_not_change(self) -> str:
-        client = self.request.client
-        listen_host, _ = self.settings.listen_endpoint
-        return why_change_denied(
-            self.settings,
-            self.caller,
-            self.request.headers,
-            client.host if client else None,
-            (listen_host.lower(), self.node.status().hostname.lower()),
-            is_post=self.request.method == "POST",
-        )
+        origin, is_post = Origin.of(self.request.scope), self.request.method == "POST"
+        return why_change_denied(self.node, self.caller, origin, is_post=is_post)
 
 
 async def _create_call(request: Request) -> Call:

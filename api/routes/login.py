@@ -13,9 +13,10 @@ from api.routes.routing import read_router, route
 from services.registrations.callers import UseToken
 
 reads = read_router()
+PATH = "web/access-token"
 
 
-@route(reads, "web/access-token")
+@route(reads, PATH)
 async def log_in(call: ToCall) -> Response:
     settings, public = call.settings, call.query("publicToken").strip()
     reply = RedirectResponse(f"{call.api.url_prefix}/", 302, {"Cache-Control": "no-store"})

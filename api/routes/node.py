@@ -15,6 +15,7 @@ from api.routes.descriptions import Bare, Enveloped, Parameter
 from api.routes.routing import change_router, read_router, route
 from api.wire.json_types import HealthStatus
 from api.wire.node_status import status_to_wire
+from services.model.plurals import pluralize
 from services.registrations.callers import RevokeTokens
 
 reads = read_router()
@@ -32,6 +33,8 @@ async def status(call: ToCall) -> Response:
     """Report this node's health and list the other nodes."""
     node_status = call.node.status()
     details = status_to_wire(node_status, call.node.configuration_warnings)
+    if call.caller.denial and (warnings := details["Warnings"]):  # they name servers and weak settings
+        details["Warnings"] = [f"{pluralize(len(warnings), 'warning')}, which only admitted callers may read"]
     if not node_status.healthy:
         return call.error(f"Application node is unhealthy: {node_status.error}", details)
     return call.ok("Application node is healthy", details)

@@ -174,6 +174,8 @@ def _serve(folder: Path, listening: socket.socket, pushes: Connection) -> None:
 async def _serving(folder: Path, listening: socket.socket, pushes: Connection) -> None:
     import uvicorn
 
+    from actors.gateway.listener import listener_options
+
     store = await Store.open(folder / "o.db")
     await _fill(store)
     spec = NodeSpec.make(folder / "node", strict=False)
@@ -189,7 +191,9 @@ async def _serving(folder: Path, listening: socket.socket, pushes: Connection) -
         node.accept(pickle.loads(pushed))
 
     threading.Thread(target=receive, daemon=True).start()
-    config = uvicorn.Config(create_app(node), log_config=None, access_log=False, lifespan="off")
+    config = uvicorn.Config(
+        create_app(node), log_config=None, access_log=False, lifespan="off", **listener_options(node.settings)
+    )
     await uvicorn.Server(config).serve(sockets=[listening])
 
 

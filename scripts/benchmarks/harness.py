@@ -34,7 +34,7 @@ TABLE = "CREATE TABLE app.acknowledged (id BIGINT PRIMARY KEY)"
 """The table into which `Writer` inserts."""
 _WRITE = "INSERT INTO app.acknowledged (id) VALUES (%s)"
 _LIMIT_SECONDS = 60.0
-_FROM_ANY_HOST = {"AuthenticationMethod": "proxy", "PowerAuthUsers": ["*"]}
+_FROM_ANY_HOST = {"AuthenticationMethod": "proxy", "AuthProxies": ["0.0.0.0/0"]}
 _IDLE_CORES = 0.25
 """The CPU use below which a node counts as idle. Monitoring four servers takes less."""
 
@@ -141,7 +141,8 @@ class Service:
             raise
 
     def get(self, path: str) -> object:
-        with urllib.request.urlopen(f"{self.url}/api/{path}", timeout=20) as reply:
+        request = urllib.request.Request(f"{self.url}/api/{path}", headers={"X-Forwarded-User": "bench"})
+        with urllib.request.urlopen(request, timeout=20) as reply:
             return json.load(reply)
 
     @property

@@ -48,7 +48,7 @@ _LISTEN = CheckedText(check_listen_address, required=True)
 _ENDPOINT = CheckedText(check_endpoint)
 _PACKET = WholeNumber(-1, signed=True)
 _IDENTITY = Choice("", "none", "FQDN", "hostname", "custom", others_mean="none")
-_AUTHENTICATION = Choice("", "basic", "multi", "proxy", "token", "oauth")
+_AUTHENTICATION = Choice("", "none", "basic", "multi", "proxy", "token", "oauth")
 _SETUP_NAME = re.compile(r"[A-Za-z0-9_-]{1,32}")
 
 
@@ -143,14 +143,18 @@ class ServiceKeys:
     AuthenticationMethod: str = key(
         _AUTHENTICATION,
         "",
-        "`basic`, `multi`, `proxy` or `token`; empty: only clients on this host may make changes; with "
-        "`oauth`, the node refuses to start",
+        "`basic`, `multi`, `proxy` or `token`; empty: only root, the service's user and its group, on this "
+        "host; `none`: everyone may read, and this host may make changes; with `oauth`, the node refuses to "
+        "start",
         group="Access",
     )
     HTTPAuthUser: str = key(TEXT, "", "user name for `basic` and `multi` authentication")
     HTTPAuthPassword: Secret = key(SECRET, NO_SECRET, "password of `HTTPAuthUser`")
     HTTPReadOnlyPassword: Secret = key(
-        SECRET, NO_SECRET, "with `multi`: password of the user `readonly`; empty: any password", own=True
+        SECRET,
+        NO_SECRET,
+        "with `multi`: password of the user `readonly`; empty: it gets only the health checks",
+        own=True,
     )
     AllowChangesByGet: bool = key(
         FLAG, True, "accept changes by `GET` as well as `POST`; the command line client needs this", own=True
@@ -162,7 +166,7 @@ class ServiceKeys:
     AuthProxies: tuple[str, ...] = key(
         TextList(check_network),
         (),
-        "with `proxy`: addresses or networks from which `AuthUserHeader` is trusted; empty: any client",
+        "with `proxy`: addresses or networks from which `AuthUserHeader` is trusted; empty: loopback",
         own=True,
     )
     PowerAuthUsers: tuple[str, ...] = key(

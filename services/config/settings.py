@@ -53,7 +53,12 @@ class Settings(UnsupportedKeys):
     def has_authentication(self) -> bool:
         if self.AuthenticationMethod == "basic":
             return bool(self.HTTPAuthUser or self.HTTPAuthPassword)
-        return bool(self.AuthenticationMethod)
+        return self.AuthenticationMethod not in ("", "none")
+
+    @property
+    def is_for_own_users(self) -> bool:
+        """Whether the API admits only root, the service's user and its group, on the node's host."""
+        return not (self.has_authentication or self.UseMutualTLS or self.AuthenticationMethod == "none")
 
     @property
     def uses_sqlite(self) -> bool:

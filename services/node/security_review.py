@@ -58,22 +58,25 @@ def access_weaknesses(settings: Settings, servers: Collection[Instance]) -> Iter
     Those are not configuration warnings, which would keep a node with ``--strict-config`` from starting.
     """
     yield from _unverified_tls(settings, "MySQLTopology", servers)
-    if not settings.has_authentication and not settings.ReadOnly:
+    if settings.is_for_own_users and not _is_local(settings):
         warning = (
-            "AuthenticationMethod: is not set, so other hosts cannot register servers or request changes, as "
-            'Kubernetes operators do; set it to "basic", or set ListenAddress to a loopback address'
+            "AuthenticationMethod: is not set, so other hosts get only the health checks; set it to "
+            '"basic", or to "none" to let everyone read, or set ListenAddress to a loopback address'
         )
+        allows = 'other hosts get only the health checks ("none" would let everyone read)'
+        yield Weakness("AuthenticationMethod", allows, _BASIC, warning)
+    elif not (settings.has_authentication or settings.is_for_own_users or settings.ReadOnly):
         allows = "every user of this host may change the servers"
-        if not _is_local(settings):
+        if not (_is_local(settings) or settings.UseMutualTLS):
             allows += f"; other hosts may not, but they {_READS}"
-        yield Weakness("AuthenticationMethod", allows, _BASIC, "" if _is_local(settings) else warning)
-    if settings.AuthenticationMethod == "proxy" and _is_unlimited(settings.AuthProxies):
+        yield Weakness("AuthenticationMethod", allows, _BASIC)
+    if (
+        settings.AuthenticationMethod == "proxy"
+        and settings.AuthProxies
+        and _is_unlimited(settings.AuthProxies)
+    ):
         allows = f"any client can claim any user in {settings.AuthUserHeader}"
-        is_quiet = settings.AuthProxies or is_loopback(settings.listen_endpoint[0])
-        warning = (
-            "" if is_quiet else f"AuthProxies: is empty, so {allows}; list the addresses of your proxies"
-        )
-        yield Weakness("AuthProxies", allows, {"AuthProxies": _NETWORK}, warning)
+        yield Weakness("AuthProxies", allows, {"AuthProxies": _NETWORK})
 
 
 def _unverified_tls(
@@ -95,17 +98,10 @@ def _unverified_tls(
 
 
 def _open_api(settings: Settings) -> Iterator[Weakness]:
-    method = settings.AuthenticationMethod
     anyone = "every user of this host" if _is_local(settings) else "anyone who reaches the API"
     if not settings.UseMutualTLS:
-        if method == "multi" and not settings.HTTPReadOnlyPassword:
-            fix = {"HTTPReadOnlyPassword": "${ORCHESTRAY_READ_PASSWORD}"}
-            yield Weakness("HTTPReadOnlyPassword", f"{anyone} {_READS}, as the user readonly", fix)
-        elif not settings.has_authentication and settings.ReadOnly:
+        if settings.AuthenticationMethod == "none" and settings.ReadOnly:
             yield Weakness("AuthenticationMethod", f"{anyone} {_READS}", _BASIC)
-        elif method == "token" or (method == "proxy" and not _is_local(settings)):
-            certificates = {"UseMutualTLS": True, "SSLCAFile": settings.SSLCAFile or f"{_FOLDER}/ca.pem"}
-            yield Weakness("UseMutualTLS", f"{anyone} {_READS}, without a login", certificates)
         if settings.PrometheusEnabled and settings.PrometheusWithoutPassword:
             allows = f"{anyone} may read the names of clusters and servers in /metrics"
             yield Weakness("PrometheusWithoutPassword", allows, {"PrometheusWithoutPassword": False})

@@ -182,7 +182,7 @@ def subcommand_error(monkeypatch, capsys) -> Callable[..., str]:
     monkeypatch.setattr(argparse.ArgumentParser, "parse_intermixed_args", lambda *args: accept(mixed(*args)))
     monkeypatch.setattr(argparse.ArgumentParser, "error", error)
     for module in ("show", "raft", "client.main"):  # these have parsers of their own
-        monkeypatch.setattr(f"api.cli.{module}.choose_api", accept)
+        monkeypatch.setattr(f"api.cli.{module}.find_api", accept)
 
     def why_invalid(line: str, *, is_prose: bool = False) -> str:
         is_complete.append(not is_prose)

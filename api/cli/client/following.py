@@ -11,7 +11,8 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
-from api.cli.client.http import NoSuchRouteError, UnknownOutcomeError, choose_api
+from api.cli.client.endpoint import find_api
+from api.cli.client.http import NoSuchRouteError, UnknownOutcomeError
 from api.cli.client.options import ClientError, Options
 from api.cli.client.printers import key_text
 from services.model.escaping import one_line
@@ -107,7 +108,7 @@ class Follower:
         options, deadline = self._options, time.monotonic() + _OUTAGE_SECONDS
         while True:
             try:
-                api = choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=False)
+                api = find_api(options, changes=False)
                 reply = api.get(path, may_be_missing=True)
                 if isinstance(reply, dict) and reply.get("Code") == "ERROR":
                     raise ClientError(str(reply.get("Message")))  # noqa: TRY301

@@ -71,6 +71,8 @@ class Api:
 
     url: str
     headers: Mapping[str, str] = field(default_factory=dict)
+    tls: ssl.SSLContext | None = None
+    """By default, the system's CAs are trusted."""
 
     def get(self, path: str, *, changes: bool = False, may_be_missing: bool = False) -> Any:
         """Send ``GET <api>/<path>`` and return the parsed JSON response, whatever its HTTP status.
@@ -84,7 +86,7 @@ class Api:
         last_start, advice = time.monotonic() + LAST_TRY_STARTS_SECONDS, ""
         for pause_seconds in RETRY_PAUSES_SECONDS:
             try:
-                status, body = _fetch(url, self.headers, limit_seconds)
+                status, body = _fetch(url, self.headers, self.tls, limit_seconds)
             except _NoReplyError as error:
                 if changes and error.sent:
                     raise self._unknown_outcome_error(path, str(error)) from error
@@ -96,7 +98,10 @@ class Api:
                 if status == http.HTTPStatus.UNAUTHORIZED:
                     raise _access_denied_error(self.url)
                 with contextlib.suppress(ValueError):
-                    return json.loads(body)
+                    reply = json.loads(body)
+                    if status == http.HTTPStatus.FORBIDDEN and isinstance(reply, dict) and "Message" in reply:
+                        raise ClientError(reply["Message"])
+                    return reply
                 if may_be_missing and status == http.HTTPStatus.NOT_FOUND:
                     raise NoSuchRouteError(path)
                 if changes and status in _AMBIGUOUS_STATUSES:
@@ -113,7 +118,9 @@ class Api:
         """POST a value as JSON, without retries, and return the reply's ``Details``. Raises ClientError."""
         headers = {**self.headers, "Content-Type": "application/json", "X-Orchestray": "client"}
         try:
-            status, body = _fetch(f"{self.url}/{path}", headers, READ_SECONDS, json.dumps(value).encode())
+            status, body = _fetch(
+                f"{self.url}/{path}", headers, self.tls, READ_SECONDS, json.dumps(value).encode()
+            )
         except _NoReplyError as error:
             raise ClientError(
                 f"No reply from {mask_credentials(self.url)} ({error}): is a node running there?"
@@ -139,7 +146,7 @@ class Api:
     def status_of(self, path: str) -> int:
         """Return the HTTP status of a path, or 0 if there is no response within a second."""
         try:
-            return _fetch(f"{self.url}/{path}", self.headers, LEADER_CHECK_SECONDS)[0]
+            return _fetch(f"{self.url}/{path}", self.headers, self.tls, LEADER_CHECK_SECONDS)[0]
         except _NoReplyError as error:
             if error.tls_advice and path == "leader-check":  # the first of several checks
                 sys.stderr.write(f"Skipping {mask_credentials(self.url)}{error.tls_advice}\n")
@@ -225,7 +232,11 @@ def _parse_url(url: str) -> SplitResult:
 
 
 def _fetch(
-    url: str, headers: Mapping[str, str], limit_seconds: float, posted: bytes | None = None
+    url: str,
+    headers: Mapping[str, str],
+    tls: ssl.SSLContext | None,
+    limit_seconds: float,
+    posted: bytes | None = None,
 ) -> tuple[int, bytes]:
     """Send one GET or POST request, and return the status and body. Raises _NoReplyError."""
     parts = _parse_url(url)
@@ -236,7 +247,7 @@ def _fetch(
         connection = UnixConnection(parts.netloc, timeout=timeout)
     elif parts.scheme == "https":
         connection = http.client.HTTPSConnection(
-            parts.hostname, parts.port, timeout=timeout, context=client_context()
+            parts.hostname, parts.port, timeout=timeout, context=tls or client_context()
         )
     else:
         connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=timeout)

@@ -13,14 +13,15 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from api.cli.client.command import Command
 from api.cli.client.commands import COMMANDS
 from api.cli.client.commands.unsupported import UNSUPPORTED
+from api.cli.client.endpoint import find_api
 from api.cli.client.following import Follower
 from api.cli.client.help import BUILT_IN, command_help, general_help, suggestion
-from api.cli.client.http import Api, NoSuchRouteError, choose_api
+from api.cli.client.http import Api, NoSuchRouteError
 from api.cli.client.options import ALL_FLAGS, ClientError, Options, parse
 from api.cli.client.paths import UNSENDABLE, may_change, request_path
 from api.cli.client.printers import details_successor, json_line, plan
@@ -28,16 +29,19 @@ from api.cli.client.profile import environment_with_profile
 from api.cli.closed_pipe import discard_output
 from services.model.escaping import one_line
 
+if TYPE_CHECKING:
+    from services.config import Settings
+
 PROGRAM = "orchestray"
 _OLD_NAMES = {"enslave-master": "take-master", "enslave-siblings": "take-siblings"}
 
 _SQL = re.compile(r"\b(?:SET|CREATE|GRANT|REPLACE|INSTALL|ALTER|CHANGE) [A-Z]+\b[^;]*'")
 
 
-def run(argv: Sequence[str], commands: Mapping[str, Command] = COMMANDS) -> int:
+def run(argv: Sequence[str], commands: Mapping[str, Command] = COMMANDS, node: Settings | None = None) -> int:
     """Run a client command, with results on stdout and errors on stderr. Return the exit status, 0 or 1."""
     try:
-        return _run(parse(argv, environment_with_profile(os.environ)), commands)
+        return _run(replace(parse(argv, environment_with_profile(os.environ)), node_settings=node), commands)
     except ClientError as error:
         _print_error(f"{PROGRAM}[{os.getpid()}]: {error}")
     except BrokenPipeError:  # the reading end of the pipe was closed
@@ -72,7 +76,7 @@ def _run_command(name: str, command: Command | None, options: Options) -> int:
     if name == "dump-config" and command is not None and command.script is not None:  # runs without a node
         return _print(command.script(str, options))
     changes = command.changes if command else name == "which-api" or may_change(path)
-    api = choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=changes)
+    api = find_api(options, changes=changes)
     if name == "which-api":
         return _print([api.url])
     if command is None:

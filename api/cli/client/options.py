@@ -12,6 +12,10 @@ import os
 import pwd
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from services.config import Settings
 
 
 class ClientError(Exception):
@@ -37,7 +41,7 @@ class Options:
     binlog: str = ""
     seconds: str = ""
     query: str = ""
-    api: str = "http://localhost:3000"  # space-separated endpoints
+    api: str = ""  # space-separated endpoints
     path: str = ""
     auth: str = ""  # user:password
     headers_auth: str = ""  # Name:value
@@ -52,6 +56,8 @@ class Options:
     confirm: str = ""
     wait: str = ""
     leftover: tuple[str, ...] = ()
+    node_settings: Settings | None = None
+    """The settings of this host's node, if the caller has loaded them."""
 
 
 _FIELD_BY_OPTION = {
@@ -117,7 +123,9 @@ Usage: orchestray -c <command> [flags...]
   -n, --binlog <file>              binary log file
   -S, --seconds <n>                replication delay
   -q, --query <statement>          SQL statement
-  -U, --api <url [url...]>         endpoints; env ORCHESTRATOR_API (http://localhost:3000)
+  -U, --api <url [url...]>         endpoints; env ORCHESTRATOR_API (http://localhost:3000, or this
+                                   host's node)
+  --config <file>                  without endpoints: take the node's address and login from this file
   -P, --path <path>                path for -c api
   --dry-run                        print the plan of a command without executing it
   --end-transactions               kill the connections that block a takeover

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from typing import Any, TextIO
 from urllib.parse import quote
 
+from api.cli.client.endpoint import find_api
 from api.cli.client.following import Follower
-from api.cli.client.http import Api, NoSuchRouteError, choose_api
+from api.cli.client.http import Api, NoSuchRouteError
 from api.cli.client.options import ClientError, Options
 from api.cli.client.printers import key_text
 from services.model.durability_policy import STOPPING
@@ -147,7 +148,7 @@ class ClusterApi:
 
     def _api(self, *, changes: bool = True) -> Api:
         options = self._options
-        return choose_api(options.api, auth=options.auth, header=options.headers_auth, changes=changes)
+        return find_api(options, changes=changes)
 
 
 def _accepted(reply: Any) -> Any:

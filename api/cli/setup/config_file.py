@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from api.cli.client.endpoint import PACKAGED_CONFIG
 from api.cli.setup.files import write_file
-from api.cli.setup.options import PACKAGED_CONFIG
 from api.cli.setup.terminal import SetupError, say
 from services.config import LoadedConfiguration, from_mapping
 from services.config.environment_file import read_environment

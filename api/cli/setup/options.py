@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-PACKAGED_CONFIG = Path("/etc/orchestray/orchestray.conf.json")
+from api.cli.client.endpoint import PACKAGED_CONFIG
+
 NO_ADMINISTRATORS = "none"
 
 

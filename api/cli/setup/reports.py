@@ -10,10 +10,11 @@ from typing import Any
 
 from api.cli.check import step_lines
 from api.cli.check_report import step_to_wire
+from api.cli.client.endpoint import PACKAGED_CONFIG
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.node_keys import is_agent_listening, is_api_local
 from api.cli.setup.option_folder import OptionFolder
-from api.cli.setup.options import NO_ADMINISTRATORS, PACKAGED_CONFIG, Options
+from api.cli.setup.options import NO_ADMINISTRATORS, Options
 from api.cli.setup.planning import Proposal
 from api.cli.setup.terminal import say
 from services.config import Settings, changed_keys, needs_restart, settings_for

@@ -1,4 +1,4 @@
-"""Which callers may make changes while ``AuthenticationMethod`` is empty.
+"""Which callers may read and make changes without a login.
 
 The node and its callers run in network namespaces, so that each caller has a real source address.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import shutil
 import signal
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -59,7 +60,7 @@ def network() -> Iterator[NamespacedNode]:
         folder = short_directory()
         cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
         node = Node(folder, command_prefix=node_namespace.command_prefix)
-        node.configure(ListenAddress=f":{node.port}")
+        node.configure(ListenAddress=f":{node.port}", AuthenticationMethod="none")
         cleanup.callback(node.destroy)
         node.start()
         found = NamespacedNode(node, node_namespace, remote_namespace)
@@ -113,7 +114,7 @@ def authenticated(network: NamespacedNode) -> Iterator[None]:
     network.node.configure(AuthenticationMethod="basic", HTTPAuthUser="dba", HTTPAuthPassword="s3cret")
     assert network.get_from("reload-configuration", of="127.0.0.1", at=network.node_namespace)[0] == 200
     yield
-    network.node.configure(AuthenticationMethod=None, HTTPAuthUser=None, HTTPAuthPassword=None)
+    network.node.configure(AuthenticationMethod="none", HTTPAuthUser=None, HTTPAuthPassword=None)
     network.node.signal(signal.SIGHUP)
     wait_until(lambda: network.get_from("clusters", of="127.0.0.1", at=network.node_namespace)[0] == 200, 40)
 
@@ -126,3 +127,44 @@ def test_basic_authentication_lets_a_remote_caller_make_changes(network: Namespa
     assert network.get_from("clusters", **where) == (401, "Not Authorized")  # type: ignore[arg-type]
     status, reply = network.get_from("disable-global-recoveries", **where, **credentials)  # type: ignore[arg-type]
     assert (status, reply["Details"]) == (200, "disabled")
+
+
+@pytest.fixture
+def closed(network: NamespacedNode) -> Iterator[None]:
+    def reload(method, status):
+        network.node.configure(AuthenticationMethod=method)
+        network.node.signal(signal.SIGHUP)
+        where = {"of": network.node_namespace.address, "at": network.remote_namespace}
+        wait_until(lambda: network.get_from("clusters", **where)[0] == status, 40)
+
+    reload(None, 403)
+    yield
+    reload("none", 200)
+
+
+@pytest.mark.usefixtures("closed")
+def test_by_default_another_host_gets_only_the_checks(network: NamespacedNode) -> None:
+    where = {"of": network.node_namespace.address, "at": network.remote_namespace}
+    for path in ("all-instances", "audit", "resolve/127.0.0.1/1", "disable-global-recoveries"):
+        status, reply = network.get_from(path, **where, Host="127.0.0.1")
+        assert status == 403 and '"none"' in reply["Message"] and '"basic"' in reply["Message"]
+    for path in ("health", "status", "lb-check", "leader-check", "routed-leader-check"):
+        assert network.get_from(path, **where)[0] == 200
+
+
+@pytest.mark.usefixtures("closed")
+@pytest.mark.parametrize("is_loopback", [True, False])
+def test_by_default_only_the_services_users_are_admitted_on_its_host(network, is_loopback) -> None:
+    own = network.node_namespace
+    url = f"http://{'127.0.0.1' if is_loopback else own.address}:{network.node.port}/api"
+
+    def status(path, *words, user="root"):
+        curl = ["curl", "--noproxy", "*", "-so", "/dev/null", "-w", "%{http_code}", *words, f"{url}/{path}"]
+        as_user = ["setpriv", "--reuid", user, "--clear-groups"]
+        return subprocess.check_output([*own.command_prefix, *as_user, *curl], text=True, timeout=20)
+
+    for path in ("clusters", "enable-global-recoveries"):
+        assert status(path) == "200"
+        assert status(path, user="nobody") == "403"
+        assert status(path, "-H", "Host: www.example.com") == "403"
+    assert status("lb-check", user="nobody") == "200"

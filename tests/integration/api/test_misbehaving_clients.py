@@ -76,7 +76,7 @@ def _authentication_method(node: Node, method: str, **keys: object) -> Iterator[
         node.signal(signal.SIGHUP)
         wait_until(lambda: _get(node, "/api/clusters", {}).startswith(status), 30, lambda: node.log_text)
 
-    reload(method, "200")
+    reload(method, "403")
     try:
         yield
     finally:

@@ -12,6 +12,8 @@ import httpx
 from fastapi import FastAPI
 
 from api.app import create_app
+from services.host.socket_owner import PEER_USER
+from services.model.addresses import is_loopback
 from services.store.store import Store
 from tests.unit.api.memory_node import MemoryNode, fleet, settings
 
@@ -40,11 +42,19 @@ async def memory_node(directory: Path, **keys: object) -> AsyncIterator[MemoryNo
 
 
 def client_of(
-    served: MemoryNode | FastAPI, *, peer: str = "127.0.0.1", base_url: str = "http://127.0.0.1:3000"
+    served: MemoryNode | FastAPI,
+    *,
+    peer: str = "127.0.0.1",
+    base_url: str = "http://127.0.0.1:3000",
+    user_id: int | None = 0,
 ) -> httpx.AsyncClient:
     """Return a client with the address ``peer``. As with a real server, a crash becomes a 500 reply."""
     app = served if isinstance(served, FastAPI) else create_app(served)
-    transport = httpx.ASGITransport(app, raise_app_exceptions=False, client=(peer, 54321))
+
+    async def listener(scope, receive, send):
+        await app({**scope, "state": {PEER_USER: user_id if is_loopback(peer) else None}}, receive, send)
+
+    transport = httpx.ASGITransport(listener, raise_app_exceptions=False, client=(peer, 54321))
     return httpx.AsyncClient(transport=transport, base_url=base_url, headers={"user-agent": "curl/8"})
 
 

@@ -20,6 +20,7 @@ from api.access_tokens import cookie_for, new_token
 from api.app import create_app
 from api.routes.descriptions import DESCRIPTIONS
 from services.config import Secret
+from services.model.request_errors import OWN_USER_HEADER
 from tests.unit.api.app_client import client_of, memory_node
 from tests.unit.api.memory_node import SECRET, MemoryNode
 
@@ -40,6 +41,7 @@ class AppUnderTest:
         self.node = node
         self._app = create_app(node)
         self._stack = stack
+        self.served = self._app.state.api.served
 
     async def get(self, path: str, headers: dict[str, str] | None = None, **where: Any) -> httpx.Response:
         client = await self._stack.enter_async_context(client_of(self._app, **where))
@@ -49,7 +51,7 @@ class AppUnderTest:
         """Return whether a change is executed, and check that a refusal has orchestrator's format."""
         self.node.calls.clear()
         reply = await self.get(CHANGE, headers, **where)
-        if reply.status_code == 500:
+        if reply.status_code in (403, 500):
             assert reply.json()["Code"] == "ERROR"
             assert reply.json()["Message"].startswith("Unauthorized")
             assert not self.node.calls
@@ -79,9 +81,75 @@ async def make_app(tmp_path: Path) -> Any:
 # no authentication
 
 
-async def test_without_authentication_only_localhost_may_make_changes(make_app: Any) -> None:
-    no_auth = await make_app()
-    assert await no_auth.may_change()
+async def test_by_default_only_root_and_the_services_user_and_group_are_admitted(
+    make_app: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    closed, nobody, daemon = await make_app(), pwd.getpwnam("nobody"), pwd.getpwnam("daemon")
+    monkeypatch.setattr(os, "geteuid", lambda: 4242)
+    monkeypatch.setattr(os, "getegid", lambda: daemon.pw_gid)
+    for user_id in (0, 4242, daemon.pw_uid):
+        assert await closed.may_change(user_id=user_id)
+    for stranger in ({"user_id": nobody.pw_uid}, {"user_id": 4243}, {"user_id": None}, {"peer": REMOTE_IP}):
+        assert not await closed.may_change(**stranger)
+        reply = await closed.get(READ, **stranger)
+        assert reply.status_code == 403
+        assert '"AuthenticationMethod": "basic"' in reply.json()["Message"]
+        assert '"AuthenticationMethod": "none"' in reply.json()["Message"]
+
+
+@pytest.mark.parametrize(
+    "where",
+    [{"base_url": "http://rebound.example.net:3000"}, {"headers": {"x-forwarded-for": REMOTE_IP}}],
+)
+async def test_by_default_a_read_under_a_foreign_name_or_through_a_proxy_is_refused(make_app, where) -> None:
+    assert (await (await make_app()).get(READ, **where)).status_code == 403
+
+
+PUBLIC = {"/health/live", "/health/ready", "/health/leader"}
+CHECKS = {f"/api/{name}" for name in ("lb-check", "leader-check", "leader-check/1", "health", "status")}
+PROXY_CHECKS = {f"/api/{name}" for name in ("_ping", "routed-leader-check", "raft-health")}
+MULTI = {"AuthenticationMethod": "multi", "HTTPAuthUser": "me", "HTTPAuthPassword": "pw"}
+
+
+@pytest.mark.parametrize(
+    ("keys", "headers", "more"),
+    [
+        ({}, {}, PROXY_CHECKS),
+        ({"ReadOnly": True}, {OWN_USER_HEADER: "true"}, PROXY_CHECKS),
+        ({"AuthenticationMethod": "proxy"}, {"x-forwarded-user": "ann"}, PROXY_CHECKS),
+        ({"AuthenticationMethod": "token"}, {OWN_USER_HEADER: "true"}, {*PROXY_CHECKS, "/web/access-token"}),
+        (MULTI, basic("readonly", "readonly"), set()),
+    ],
+)
+async def test_a_stranger_gets_only_the_checks(make_app: Any, keys, headers, more) -> None:
+    app = await make_app(**keys)
+    routes = [base + route.path for base, router in app.served for route in router.routes]
+    paths = {re.sub(r"\{.*?}", "1", path) for path in routes} | {"/", "/api/v2/stream", "/nothing"}
+    assert len(paths) > 200
+    served = {path for path in paths if (await app.get(path, headers, peer=REMOTE_IP)).status_code != 403}
+    assert served == PUBLIC | CHECKS | more
+
+
+async def test_a_stranger_learns_only_the_number_of_warnings(make_app: Any) -> None:
+    app = await make_app()
+    app.node.configuration_warnings = ("db1:3306 refuses the new password",)
+    assert "db1:3306" in (await app.get("/api/health")).text
+    reply = await app.get("/api/health", peer=REMOTE_IP)
+    assert reply.json()["Details"]["Warnings"] == ["1 warning, which only admitted callers may read"]
+
+
+@pytest.mark.parametrize("method", ["proxy", "token"])
+async def test_the_nodes_own_tools_read_without_a_login(make_app: Any, method: str) -> None:
+    app, own = await make_app(AuthenticationMethod=method), {OWN_USER_HEADER: "true"}
+    assert (await app.get(READ)).status_code == 403
+    assert (await app.get(READ, own)).status_code == 200
+    assert (await app.get(READ, own, user_id=4243)).status_code == 403
+    assert not await app.may_change(own)
+
+
+async def test_with_none_everyone_reads_and_only_localhost_may_make_changes(make_app: Any) -> None:
+    no_auth = await make_app(AuthenticationMethod="none")
+    assert await no_auth.may_change(user_id=4243)
     assert await no_auth.may_change(peer="::1")
     assert await no_auth.may_change(peer="::ffff:127.0.0.1")
     assert await no_auth.may_change(peer="127.8.9.1", base_url="http://localhost:3000")
@@ -91,15 +159,20 @@ async def test_without_authentication_only_localhost_may_make_changes(make_app: 
 
 
 async def test_a_refusal_names_the_keys_that_enable_remote_changes(make_app: Any) -> None:
-    message = (await (await make_app()).get(CHANGE, peer=REMOTE_IP)).json()["Message"]
+    message = (await (await make_app(AuthenticationMethod="none")).get(CHANGE, peer=REMOTE_IP)).json()[
+        "Message"
+    ]
     assert message.startswith("Unauthorized")
     for word in ("AuthenticationMethod", "HTTPAuthUser", "HTTPAuthPassword", "127.0.0.1"):
         assert word in message
 
 
 @pytest.mark.parametrize("header", ["x-forwarded-for", "forwarded", "x-real-ip"])
-async def test_a_request_through_a_local_proxy_does_not_count_as_local(make_app: Any, header: str) -> None:
-    assert not await (await make_app()).may_change({header: REMOTE_IP})
+@pytest.mark.parametrize("method", ["", "none"])
+async def test_a_request_through_a_local_proxy_does_not_count_as_local(
+    make_app: Any, header: str, method: str
+) -> None:
+    assert not await (await make_app(AuthenticationMethod=method)).may_change({header: REMOTE_IP})
 
 
 @pytest.mark.parametrize(
@@ -124,21 +197,23 @@ async def test_a_request_through_a_local_proxy_does_not_count_as_local(make_app:
     ],
 )  # fmt: skip
 async def test_every_changing_route_refuses_unauthenticated_remote_callers(make_app: Any, path: str) -> None:
-    no_auth = await make_app()
+    no_auth = await make_app(AuthenticationMethod="none")
     reply = await no_auth.get(f"/api/{path}", peer=REMOTE_IP)
     assert reply.status_code == 500
     assert reply.json()["Message"].startswith("Unauthorized")
     assert no_auth.node.calls == []
 
 
-async def test_a_foreign_host_header_is_refused_to_prevent_dns_rebinding(make_app: Any) -> None:
-    no_auth = await make_app()
+@pytest.mark.parametrize("method", ["", "none"])
+async def test_a_foreign_host_header_is_refused_to_prevent_dns_rebinding(make_app: Any, method: str) -> None:
+    no_auth = await make_app(AuthenticationMethod=method)
     assert not await no_auth.may_change(base_url="http://rebound.example.net:3000")
     assert await no_auth.may_change(base_url="http://[::1]:3000")
     assert await no_auth.may_change(base_url="http://node-1:3000")  # the node's own name
-    listening = await make_app(ListenAddress="10.1.2.3:3000")
-    assert await listening.may_change(base_url="http://10.1.2.3:3000")
-    assert not await listening.may_change(base_url="http://10.1.2.4:3000")
+    assert await no_auth.may_change(base_url="http://10.1.2.3:3000")  # only a name can be rebound
+    listening = await make_app(AuthenticationMethod=method, ListenAddress="orc.example.com:3000")
+    assert await listening.may_change(base_url="http://orc.example.com:3000")
+    assert not await listening.may_change(base_url="http://localhost.example.com:3000")
 
 
 async def test_with_authentication_the_host_header_is_not_checked(make_app: Any) -> None:
@@ -220,9 +295,9 @@ async def test_basic_with_empty_credentials_allows_changes_only_from_localhost(m
 # multi
 
 
-async def test_multi_lets_the_readonly_user_read_but_not_change(make_app: Any) -> None:
+async def test_multi_lets_the_readonly_user_neither_read_nor_change_without_a_password(make_app: Any) -> None:
     multi = await make_app(AuthenticationMethod="multi", HTTPAuthUser="me", HTTPAuthPassword="pw")
-    assert (await multi.get(READ, basic("readonly", "whatever"))).status_code == 200
+    assert "set HTTPReadOnlyPassword" in (await multi.get(READ, basic("readonly", "whatever"))).text
     assert not await multi.may_change(basic("readonly", "whatever"))
     assert not await multi.may_change(basic("readonly", "pw"))
     assert await multi.may_change(basic("me", "pw"), peer=REMOTE_IP)
@@ -252,16 +327,19 @@ async def test_the_user_header_is_trusted_only_from_auth_proxies(make_app: Any) 
 
 async def test_proxy_allows_changes_only_for_power_users(make_app: Any) -> None:
     proxied = await make_app(AuthenticationMethod="proxy", AuthUserHeader="X-User", PowerAuthUsers=["ann"])
-    assert await proxied.may_change({"x-user": "ann"}, peer=REMOTE_IP)
-    for headers in ({"x-user": "bob"}, {"x-user": ""}, {}, {"x-forwarded-user": "ann"}):
-        assert not await proxied.may_change(headers, peer=REMOTE_IP)
-        assert (await proxied.get(READ, headers, peer=REMOTE_IP)).status_code == 200
+    assert await proxied.may_change({"x-user": "ann"})
+    assert not await proxied.may_change({"x-user": "bob"})
+    assert (await proxied.get(READ, {"x-user": "bob"})).status_code == 200
+    for headers in ({"x-user": ""}, {}, {"x-forwarded-user": "ann"}):
+        assert not await proxied.may_change(headers)
+        assert "AuthProxies" in (await proxied.get(READ, headers)).json()["Message"]
 
 
-async def test_proxy_allows_changes_for_any_user_by_default(make_app: Any) -> None:
-    assert await (await make_app(AuthenticationMethod="proxy")).may_change(
-        {"x-forwarded-user": "bob"}, peer=REMOTE_IP
-    )
+async def test_proxy_allows_changes_for_any_user_by_default_but_only_from_loopback(make_app: Any) -> None:
+    proxied = await make_app(AuthenticationMethod="proxy")
+    assert await proxied.may_change({"x-forwarded-user": "bob"})
+    assert not await proxied.may_change({"x-forwarded-user": "bob"}, peer=REMOTE_IP)
+    assert not await proxied.may_change({})
 
 
 async def test_proxy_allows_changes_for_members_of_a_power_group(make_app: Any) -> None:
@@ -319,7 +397,6 @@ async def test_a_reload_changes_the_rules_at_once(make_app: Any) -> None:
             "me",
         ),
         ({"AuthenticationMethod": "proxy"}, {"x-forwarded-user": "ann"}, "ann"),
-        ({"AuthenticationMethod": "proxy"}, {}, "node-1"),
     ],
 )
 async def test_an_acknowledgement_is_attributed_to_the_user_or_else_the_node(
@@ -348,7 +425,7 @@ LOGIN = "/web/access-token?publicToken="
 
 async def test_a_token_logs_in_once(make_app: Any) -> None:
     app, public = await make_app(AuthenticationMethod="token"), new_token(SECRET, "zoë", time.time())
-    assert (await app.get(READ)).status_code == 200
+    assert "orchestray access-token" in (await app.get(READ)).json()["Message"]
     assert not await app.may_change()
     reply = await app.get(LOGIN + public)
     assert (reply.status_code, reply.headers["location"]) == (302, "/")
@@ -360,7 +437,7 @@ async def test_a_token_logs_in_once(make_app: Any) -> None:
     again = await app.get(LOGIN + public)
     assert "has already been used" in again.text
     assert "set-cookie" not in again.headers
-    audit = (await app.get("/api/audit")).text
+    audit = (await app.get("/api/audit", {"cookie": cookie})).text
     assert f"from {REMOTE_IP}" in audit
     assert public not in audit
 
@@ -392,8 +469,8 @@ async def test_revoking_ends_an_owners_tokens_and_cookies_but_no_others(make_app
     assert not await app.may_change(ann)
     assert "was revoked" in (await app.get(LOGIN + unused)).text
     assert await app.may_change(other) and await app.may_change(logged_in("ann/dba"))
-    assert "revoked the tokens of ann/dba, by Ann/dba" in (await app.get("/api/audit")).text
-    assert "orchestray_api_failed_logins_total 2.0" in (await app.get("/metrics")).text
+    assert "revoked the tokens of ann/dba, by Ann/dba" in (await app.get("/api/audit", other)).text
+    assert "orchestray_api_failed_logins_total 2.0" in (await app.get("/metrics", other)).text
 
 
 async def test_failed_logins_are_all_counted_but_logged_once_in_a_while(make_app: Any) -> None:
@@ -412,12 +489,12 @@ async def test_failed_logins_are_all_counted_but_logged_once_in_a_while(make_app
 
 async def test_no_route_changes_anything_for_a_reader(make_app: Any) -> None:
     """Every route is called, including those that are declared as read-only."""
-    app, refused = await make_app(AuthenticationMethod="token"), 0
+    app, refused = await make_app(**MULTI, HTTPReadOnlyPassword="look"), 0
     values = {"host": "orders-1.example.com", "port": "3306", "hint": "orders"}
     for prefix, router in create_app(app.node).state.api.served:
         for route in router.routes:
             path = re.sub(r"{(\w+):\w+}", lambda found: values.get(found[1], "1"), route.path)
-            reply = await app.get(f"{prefix}{path}?comment=x&tag=x&alias=x")
+            reply = await app.get(f"{prefix}{path}?comment=x&tag=x&alias=x", basic("readonly", "look"))
             if route.endpoint in DESCRIPTIONS and DESCRIPTIONS[route.endpoint].changes:
                 assert reply.json()["Message"] == "Unauthorized", path
                 refused += 1

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import httpx
 import pytest
 
@@ -20,5 +22,6 @@ async def test_a_refused_route_gives_the_reason(http: httpx.AsyncClient, text: s
 
 
 async def test_missing_permission_is_reported_before_the_refusal(node: MemoryNode) -> None:
+    node.settings = replace(node.settings, AuthenticationMethod="none")
     async with client_of(node, peer="10.9.9.9") as stranger:
         assert (await error_of(stranger, f"relocate/{PAIR}")).startswith("Unauthorized")

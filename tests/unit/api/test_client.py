@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 import uvicorn
 
+from actors.gateway.listener import listener_options
 from api.app import create_app
 from api.cli.client.commands import COMMANDS
 from api.cli.client.main import run
@@ -52,7 +53,12 @@ class ApiServer:
     async def _serve(self) -> None:
         async with memory_node(self._directory) as self.node:
             self._loop = asyncio.get_running_loop()
-            config = uvicorn.Config(create_app(self.node), log_level="critical", lifespan="off")
+            config = uvicorn.Config(
+                create_app(self.node),
+                log_level="critical",
+                lifespan="off",
+                **listener_options(self.node.settings),
+            )
             self._server = uvicorn.Server(config)
             self._ready.set()
             await self._server.serve(sockets=[self._socket])

@@ -213,11 +213,12 @@ async def test_the_leader_learns_the_authenticated_user(tmp_path: Path) -> None:
     ("keys", "peer", "headers"),
     [
         ({"ReadOnly": True}, "127.0.0.1", {}),
-        ({}, "192.0.2.1", {}),
+        ({"AuthenticationMethod": "none"}, "192.0.2.1", {}),
         ({}, "127.0.0.1", {"origin": "http://evil.example"}),
         ({"AuthenticationMethod": "proxy", "PowerAuthUsers": ["ann"]}, "127.0.0.1",
          {"x-forwarded-user": "bob"}),
-        ({"AuthenticationMethod": "multi", "HTTPAuthUser": "a", "HTTPAuthPassword": "p"}, "127.0.0.1",
+        ({"AuthenticationMethod": "multi", "HTTPAuthUser": "a", "HTTPAuthPassword": "p",
+          "HTTPReadOnlyPassword": "x"}, "127.0.0.1",
          {"authorization": "Basic cmVhZG9ubHk6eA=="}),
     ],
 )  # fmt: skip

@@ -171,7 +171,7 @@ async def test_a_post_to_a_read_route_is_404(http: httpx.AsyncClient) -> None:
 
 async def test_the_session_tells_a_read_only_user_why_changes_are_refused(tmp_path: Path) -> None:
     keys = {"AuthenticationMethod": "multi", "HTTPAuthUser": "dba", "HTTPAuthPassword": "x"}
-    async with memory_node(tmp_path, **keys) as node, client_of(node) as http:
+    async with memory_node(tmp_path, **keys, HTTPReadOnlyPassword="any") as node, client_of(node) as http:
         assert (await http.get("/web/nodes")).status_code == 401
         found = (await http.get("/api/v2/session", auth=("readonly", "any"))).json()
         assert (found["User"], found["MayChange"]) == ("readonly", False)

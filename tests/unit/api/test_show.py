@@ -26,7 +26,7 @@ def run(node, http, monkeypatch, capsys):
             def get(self, path, **_):
                 return replies[path]
 
-        monkeypatch.setattr(show, "choose_api", lambda *_, **__: Api())
+        monkeypatch.setattr(show, "find_api", lambda *_, **__: Api())
         return main(["show", *words]), capsys.readouterr().out
 
     return run_show

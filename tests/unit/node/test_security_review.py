@@ -34,9 +34,11 @@ def test_the_production_configuration_has_no_weakness_and_no_warning():
     [
         ({"AuthenticationMethod": ""}, ["AuthenticationMethod"]),
         ({"AuthenticationMethod": "", "ReadOnly": True}, ["AuthenticationMethod"]),
-        ({"AuthenticationMethod": "proxy"}, ["AuthProxies", "UseMutualTLS"]),
-        ({"AuthenticationMethod": "token"}, ["UseMutualTLS"]),
-        ({"AuthenticationMethod": "multi"}, ["HTTPReadOnlyPassword"]),
+        ({"AuthenticationMethod": "", "ListenAddress": "127.0.0.1:3000"}, []),
+        ({"AuthenticationMethod": "none"}, ["AuthenticationMethod"]),
+        ({"AuthenticationMethod": "none", "ReadOnly": True}, ["AuthenticationMethod"]),
+        ({"AuthenticationMethod": "proxy", "AuthProxies": ["0.0.0.0/0"]}, ["AuthProxies"]),
+        *(({"AuthenticationMethod": method}, []) for method in ("proxy", "token", "multi")),
         ({"PrometheusWithoutPassword": True}, ["PrometheusWithoutPassword"]),
         ({"UseSSL": False}, ["UseSSL"]),
         (NO_RAFT_TLS, ["RaftSSLCertFile"]),
@@ -64,14 +66,16 @@ def test_each_weak_setting_is_named_and_its_line_fixes_it(change, keys):
 
 
 def test_check_prints_each_weakness_once_and_keeps_its_warning_in_the_json(tmp_path, capsys):
-    keys = {"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "db"), "AuthenticationMethod": "proxy"}
+    keys = {"BackendDB": "sqlite", "SQLite3DataFile": str(tmp_path / "db")}
     (file := tmp_path / "conf.json").write_text(json.dumps(keys))
     main(["check", "--config", str(file)])
-    assert capsys.readouterr().out.count("any client can claim any user") == 1
+    output = capsys.readouterr().out
+    assert output.count("other hosts get only the health checks") == 1
+    assert '"none"' in output and '"AuthenticationMethod": "basic"' in output
     main(["check", "--config", str(file), "--json"])
     report = json.loads(capsys.readouterr().out)
-    assert any(warning.startswith("AuthProxies: is empty") for warning in report["Warnings"])
-    assert "AuthProxies" in [weakness["Key"] for weakness in report["Security"]]
+    assert any(warning.startswith("AuthenticationMethod: is not set") for warning in report["Warnings"])
+    assert "AuthenticationMethod" in [weakness["Key"] for weakness in report["Security"]]
 
 
 def test_the_template_is_that_configuration(capfd):
