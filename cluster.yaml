@@ -1,6 +1,7 @@
 # A demonstration: runs orchestray as root on a Ray cluster with a head and workers, set up over ssh.
 #
 #   ray get-auth-token --generate           once, on the machine that runs these commands
+#   orchestray certificates ~/.ray/orchestray-tls 10.0.0.11 10.0.0.12 10.0.0.13
 #   $EDITOR cluster.yaml orchestray.conf.json
 #   ray up cluster.yaml                     in this folder: installs, starts the head, `orchestray up`, the workers
 #   ray dashboard cluster.yaml              then http://127.0.0.1:8265, with the token
@@ -28,6 +29,9 @@ max_workers: 2
 
 file_mounts:
   ~/.ray/auth_token: ~/.ray/auth_token
+  ~/.ray/orchestray-tls/ca.pem: ~/.ray/orchestray-tls/ca.pem
+  ~/.ray/orchestray-tls/node.pem: ~/.ray/orchestray-tls/node.pem
+  ~/.ray/orchestray-tls/node.key: ~/.ray/orchestray-tls/node.key
   ~/orchestray-src: .
 rsync_exclude: [".git", ".venv", "build", "*.egg-info", "__pycache__", ".*_cache"]
 
@@ -37,6 +41,10 @@ setup_commands:
   - test -x ~/orchestray/bin/pip || python3.14 -m venv ~/orchestray
   - ~/orchestray/bin/pip install --quiet --disable-pip-version-check -c ~/orchestray-src/constraints.txt ~/orchestray-src
   - grep -qs orchestray/bin ~/.bashrc || echo 'export PATH=~/orchestray/bin:$PATH' >>~/.bashrc
+  # Passwords travel between the actors. Ray reads ~/.bashrc before each command, so this covers `ray exec` too.
+  - >-
+    grep -qs orchestray-tls ~/.bashrc || echo 'export RAY_USE_TLS=1 RAY_TLS_CA_CERT=~/.ray/orchestray-tls/ca.pem
+    RAY_TLS_SERVER_CERT=~/.ray/orchestray-tls/node.pem RAY_TLS_SERVER_KEY=~/.ray/orchestray-tls/node.key' >>~/.bashrc
 
 # `ray stop` would stop every Ray on the host. The first command kills only this cluster's processes, found by
 # their open files. (Ray's agents hide their command line, and outlive a worker whose head is gone.)

@@ -7,7 +7,7 @@ import contextlib
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 import structlog
 
@@ -73,6 +73,7 @@ class ApiNode:
         if isinstance(store, Store):  # on a worker node, the store is a proxy for the head's
             store.database.on_transaction = self.measured.query
         self._status = StatusTracker(spec, lambda: self._shown.configuration, clock)
+        self.agent_warnings: Callable[[], Iterable[str]] = tuple
         self._secret: tuple[float, Secret] = (-math.inf, Secret())
         self.changelog.note(shown.analysis, utc_now())
 
@@ -157,7 +158,9 @@ class ApiNode:
             problems.append(f"no news from the topology actor for {silent:.0f} s")
         if self._shown.store_error:
             problems.append(self._shown.store_error)
-        return self._status.status(problems, self._shown.warnings, self._shown.store_error)
+        return self._status.status(
+            problems, (*self._shown.warnings, *self.agent_warnings()), self._shown.store_error
+        )
 
     def acting(self) -> LeaderInfo:
         return self._status.acting()

@@ -140,7 +140,7 @@ class Gateway:
         host, port = parse_listen_address(settings.HAProxyAgentAddress)
         agent, topology = HAProxyAgent(node), TopologyClient()
         server = await agent.start(await self._bind(host, port, "HAProxyAgentAddress"))
-        self._agent = agent
+        self._agent, node.agent_warnings = agent, agent.health_warnings
         node.on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, agent.refresh)
         self._periodic.every(1.0, lambda: best_effort(agent.report_unrouted(topology.unrouted)))
         return server

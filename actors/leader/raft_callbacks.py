@@ -16,7 +16,7 @@ from services.config import Settings
 from services.leadership.raft.node import RaftNode
 from services.model.keys import InstanceKey
 from services.node.discovered_servers import DISCOVERED_QUERY, decode_discovered, encode_discovered
-from services.policies.polling import login
+from services.policies.logins import polling_login
 from services.recovery.silent_master.own_view import handle_quorum_query
 
 _REPLY_SECONDS = 2.0
@@ -51,7 +51,7 @@ class RaftCallbacks:
         """Reply to another member's query. If this raises ValueError or NodeError, no reply is sent."""
         if question == DISCOVERED_QUERY:
             return encode_discovered(await self._topology.found_here())
-        return await handle_quorum_query(login(self._settings()), question)
+        return await handle_quorum_query(polling_login(self._settings()), question)
 
     async def collect_discovered(self, node: RaftNode) -> None:
         """Add the servers that only other members know to Topology, which then commits them through raft."""

@@ -40,7 +40,7 @@ from services.monitoring.store_sync import StoreSync
 from services.mysql.clients.active_clients import count_active_clients, list_connections
 from services.mysql.errors import MySQLError
 from services.planning.setup.model import ServerSetup
-from services.policies.polling import login
+from services.policies.logins import polling_login
 from services.registrations.topology_snapshots import PeriodicSnapshots, SnapshotCluster
 from services.store.errors import StoreError
 
@@ -244,7 +244,7 @@ class KnownServers:
 
     async def keep_names(self) -> None:
         await self._announce_discovered(
-            await refresh_hostnames(self.inventory, lambda: login(self._settings()))
+            await refresh_hostnames(self.inventory, lambda: polling_login(self._settings()))
         )
         await self._handle_renamed_and_dropped(Changes(renamed=self.inventory.take_renames()))
 
@@ -387,7 +387,7 @@ class KnownServers:
     async def count_clients(self, key: InstanceKey, with_idle: bool) -> int:
         """Count the clients that are using a server. One that cannot be read has none to wait for."""
         with contextlib.suppress(MySQLError):
-            key, account = self._resolve_known(key), login(self._settings())
+            key, account = self._resolve_known(key), polling_login(self._settings())
             if with_idle:
                 return len(await list_connections(key, account))
             return await count_active_clients(key, account)

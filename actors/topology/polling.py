@@ -26,7 +26,8 @@ from services.monitoring.store_sync import StoreSync
 from services.mysql.protocol.last_addresses import LastAddress
 from services.mysql.watching.watcher import WatchPolicy
 from services.node.health_warnings import unpolled_keys, unpolled_servers
-from services.policies.polling import login, watch_policy
+from services.policies.logins import polling_login
+from services.policies.polling import watch_policy
 
 _COLLECT_SECONDS = 0.25
 _COLLECT_SECONDS_PER_SERVER = 1e-4
@@ -64,7 +65,7 @@ class Polling:
 
     def _assignment(self, keys: tuple[InstanceKey, ...], is_fallback: bool) -> Assignment:
         deposed = self._store_sync.clusters.deposed_to_recheck(utc_now())
-        account = login(self._settings())
+        account = polling_login(self._settings())
         known = filter(None, map(self._inventory.instances.get, keys if is_fallback else ()))
         return Assignment(
             account,

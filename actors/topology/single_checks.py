@@ -15,7 +15,8 @@ from services.mysql.errors import MySQLError
 from services.mysql.polling.classification import Classifier
 from services.mysql.polling.poll import PartialPollError, PolledServer
 from services.mysql.protocol.server_identity import ReportedNameVerifier
-from services.policies.polling import login, watch_policy
+from services.policies.logins import polling_login
+from services.policies.polling import watch_policy
 
 
 async def check_once(key: InstanceKey, settings: Settings) -> Observation:
@@ -28,14 +29,16 @@ async def check_once(key: InstanceKey, settings: Settings) -> Observation:
     detected: frozenset[str] = frozenset()
     policy = watch_policy(settings)
     try:
-        server = await PolledServer.connect(key, login(settings), timeout=bound, policy=policy.discovery)
+        server = await PolledServer.connect(
+            key, polling_login(settings), timeout=bound, policy=policy.discovery
+        )
         try:
             instance = await server.poll(timeout=float(settings.MySQLDiscoveryReadTimeoutSeconds))
             outcome = CheckOutcome.OK
         finally:
             server.connection.abort()
         own_key, queries = await asyncio.gather(
-            ReportedNameVerifier(key, login(settings), policy.names, timeout=bound).of(instance),
+            ReportedNameVerifier(key, polling_login(settings), policy.names, timeout=bound).of(instance),
             _run_detection_queries(key, settings, bound),
         )
         instance, detected = queries.applied(instance), queries.detected_fields
@@ -62,7 +65,7 @@ async def _run_detection_queries(key: InstanceKey, settings: Settings, timeout: 
     """Run the configured detection queries once, so that the reply to ``discover`` includes their results."""
     queries = watch_policy(settings).queries
     classifier = Classifier(
-        key, login(settings), queries, pause=timeout, timeout=timeout, on_change=lambda: None
+        key, polling_login(settings), queries, pause=timeout, timeout=timeout, on_change=lambda: None
     )
     if queries:
         await classifier.query_once()
@@ -74,7 +77,7 @@ async def locate_errant(instance: Instance, errant: str, settings: Settings) -> 
     try:
         return await locate_in_binary_logs(
             instance.key,
-            login(settings),
+            polling_login(settings),
             parse_gtids(errant, mariadb=instance.is_mariadb),
             connect_seconds=float(settings.MySQLConnectTimeoutSeconds),
         )

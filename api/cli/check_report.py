@@ -139,9 +139,7 @@ def cluster_reports(
             "PlanLimit": plan.limit,
             "DueRestart": plan.due_restart,
             "Notes": [
-                *readiness_notes(
-                    outlook, topology, queries_account=bool(effective.ReplicationCredentialsQuery)
-                ),
+                *readiness_notes(outlook, topology, queries_account=effective.has_replication_account),
                 *plan.notes,
                 *([exempt.warning[0].upper() + exempt.warning[1:]] if exempt.missing_grant else []),
                 *_missing_key_notes(cluster, master, settings),
@@ -188,10 +186,10 @@ def _missing_key_notes(cluster: Cluster, master: Instance | None, settings: Sett
     effective = settings_for(settings, cluster.name, cluster.alias)
     if master is None or effective.RejoinPolicy not in ("auto", "rebuild"):
         return
-    if master.is_mariadb and not effective.ReplicationCredentialsQuery:
+    if master.is_mariadb and not effective.has_replication_account:
         yield (
             "Rejoins will be refused, because MariaDB does not reveal the replication password: set "
-            "ReplicationCredentialsQuery (docs/start/servers.md)"
+            "ReplicationUser and ReplicationPassword (docs/start/servers.md)"
         )
     lacks_clone = master.is_mariadb or master.version.startswith("5.")
     if effective.RejoinPolicy == "rebuild" and lacks_clone and not effective.RebuildProcesses:

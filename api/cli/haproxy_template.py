@@ -85,8 +85,8 @@ def _with_tested_login(cluster: ProxiedCluster, warn: _Warn) -> ProxiedCluster:
     if not (why := _why_no_login(cluster, warn)):
         return cluster
     warn(
-        f"HAProxy will check only the ports of {cluster.alias}, because {why}. `orchestray check` has the "
-        "step for that account if the servers allow it; if only the proxies can log in, add --login-check"
+        f"HAProxy will check only the ports of {cluster.alias}, because {why}. `orchestray setup --proxy` "
+        "creates that account if the servers allow it; if only the proxies can log in, add --login-check"
     )
     return cluster._replace(checks_login=False)
 

@@ -18,7 +18,7 @@ Get started:
   orchestray check --config FILE      find out whether a failover would work on your servers
   orchestray serve --config FILE      run a node in the foreground
 
-Work with a running node (ORCHESTRATOR_API or -U, by default http://localhost:3000):
+Work with a running node (ORCHESTRATOR_API or -U, by default this host's):
   orchestray -c outlook               show for each cluster which replica would be promoted
   orchestray -c topology -a CLUSTER   show a replication tree
   orchestray -c replication-analysis  list current failures
@@ -37,6 +37,7 @@ Migrate from orchestrator:
 
 Operate the nodes:
   orchestray template [NAME]          print a systemd unit, alert rules or another deployment file
+  orchestray certificates DIR HOST    create a CA, and a certificate for the nodes
   orchestray raft status              list the raft members; also add, remove, replace and recover
   orchestray backup FILE              back up the store to a file; `restore` restores it
 
@@ -56,6 +57,7 @@ SUBCOMMANDS = {
     "access-token": "api.cli.access_token",
     "analyze": "api.cli.analyze",
     "backup": "api.cli.backup",
+    "certificates": "api.cli.certificates",
     "check": "api.cli.check",
     "compare": "api.cli.compare",
     "completion": "api.cli.completion",

@@ -18,6 +18,7 @@ _PROGRAM = "orchestray template"
 _ROOT = Path(__file__).resolve().parents[2]
 """The checkout, or the installed package, which has the files at the same relative paths."""
 _CLIENT_FLAGS = {
+    "config": ("FILE", "the configuration of this host's node, for its address and login"),
     "U": ("URL", "the nodes, in place of ORCHESTRATOR_API"),
     "b": ("USER:PASSWORD", "basic authentication"),
     "e": ("NAME:VALUE", "an authentication header"),
@@ -102,7 +103,9 @@ def run(words: Sequence[str]) -> int:
         "although it may then serve stale rows",
     )
     for flag, (value, what) in _CLIENT_FLAGS.items():
-        parser.add_argument(f"-{flag}", metavar=value, help=f"with --cluster: {what}")
+        parser.add_argument(
+            f"--{flag}" if flag[1:] else f"-{flag}", metavar=value, help=f"with --cluster: {what}"
+        )
     arguments = parser.parse_args(words)
     name = arguments.name
     if arguments.cluster and name != "haproxy":

@@ -33,9 +33,11 @@ spec:
         capabilities: { drop: [ALL] }
       volumeMounts:
         - { name: configuration, mountPath: /etc/orchestray, readOnly: true }
+        - { name: tls, mountPath: /etc/orchestray-tls, readOnly: true }
         - { name: data, mountPath: /var/lib/orchestray }
         - { name: tmp, mountPath: /tmp }
   volumes:
     - { name: configuration, configMap: { name: orchestray } }
+    - { name: tls, secret: { secretName: orchestray-tls, defaultMode: 288 } } # mode 440
     - { name: data, persistentVolumeClaim: { claimName: data-orchestray-0 } }
     - { name: tmp, emptyDir: {} }

@@ -2,7 +2,11 @@
 #   orchestray template kubernetes >orchestray.yaml     # then set the image and DiscoverySeeds
 #   kubectl apply -n NAMESPACE -f orchestray.yaml
 #
-# First create the secret, with your own values:
+# First create the secrets, with your own values:
+#   orchestray certificates tls orchestray orchestray.NAMESPACE.svc \
+#     orchestray-0.orchestray-nodes orchestray-1.orchestray-nodes orchestray-2.orchestray-nodes
+#   kubectl create secret generic orchestray-tls -n NAMESPACE \
+#     --from-file=tls/ca.pem --from-file=tls/node.pem --from-file=tls/node.key
 #   kubectl create secret generic orchestray -n NAMESPACE \
 #     --from-literal=raft-secret="$(openssl rand -hex 24)" --from-literal=password=PASSWORD_ON_THE_MYSQL_SERVERS \
 #     --from-literal=api-password=PASSWORD_OF_THE_USER_DBA
@@ -20,6 +24,10 @@ data:
       "AuthenticationMethod": "basic",
       "HTTPAuthUser": "dba",
       "HTTPAuthPassword": "${ORCHESTRAY_API_PASSWORD}",
+      "UseSSL": true,
+      "SSLCertFile": "/etc/orchestray-tls/node.pem",
+      "SSLPrivateKeyFile": "/etc/orchestray-tls/node.key",
+      "SSLCAFile": "/etc/orchestray-tls/ca.pem",
       "RaftEnabled": true,
       "RaftDataDir": "/var/lib/orchestray/raft",
       "RaftBind": "[::]",
@@ -131,26 +139,22 @@ spec:
               valueFrom: { secretKeyRef: { name: orchestray, key: password } }
             - name: ORCHESTRAY_API_PASSWORD
               valueFrom: { secretKeyRef: { name: orchestray, key: api-password } }
-            # The client's login, for `kubectl exec POD -- orchestray raft status`
-            - { name: ORCHESTRATOR_AUTH_USER, value: dba }
-            - name: ORCHESTRATOR_AUTH_PASSWORD
-              valueFrom: { secretKeyRef: { name: orchestray, key: api-password } }
           ports:
             - { name: http, containerPort: 3000 }
             - { name: raft, containerPort: 10008 }
-          # These paths need no password and no URLPrefix. With UseSSL, add scheme: HTTPS to each probe.
+          # These paths need no password and no URLPrefix.
           # With StatusOUVerify, use exec: { command: [orchestray, health] } instead, and --ready for readiness.
           startupProbe:
-            httpGet: { path: /health/live, port: http }
+            httpGet: { path: /health/live, port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 3
             failureThreshold: 60
           readinessProbe: # /health/live would also succeed on a member that is locked out of raft
-            httpGet: { path: /health/ready, port: http }
+            httpGet: { path: /health/ready, port: http, scheme: HTTPS }
             periodSeconds: 5
             timeoutSeconds: 3
           livenessProbe: # a node restarts its own actors; this covers a node that cannot
-            httpGet: { path: /health/live, port: http }
+            httpGet: { path: /health/live, port: http, scheme: HTTPS }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
@@ -163,11 +167,13 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: configuration, mountPath: /etc/orchestray, readOnly: true }
+            - { name: tls, mountPath: /etc/orchestray-tls, readOnly: true }
             - { name: data, mountPath: /var/lib/orchestray }
             - { name: tmp, mountPath: /tmp }
             - { name: shm, mountPath: /dev/shm }
       volumes:
         - { name: configuration, configMap: { name: orchestray } }
+        - { name: tls, secret: { secretName: orchestray-tls, defaultMode: 288 } } # mode 440
         - { name: tmp, emptyDir: { sizeLimit: 2Gi } }
         - { name: shm, emptyDir: { medium: Memory, sizeLimit: 256Mi } }
   volumeClaimTemplates:

@@ -77,7 +77,7 @@ class AccountChecks:
         )
 
     async def _read_account(self, replica: Instance) -> tuple[ReplicationAccount | None, bool]:
-        if replica.is_mariadb and not self._env.credentials_query:
+        if replica.is_mariadb and not self._env.account_key:
             return None, False
         session = await self._env.sessions.on(replica.key)
         try:
@@ -126,8 +126,8 @@ class AccountChecks:
                 return f"run FLUSH LOCAL PRIVILEGES on {attempt.server}, and stop what uses a wrong password"
             if attempt.error == _LACKS_PRIVILEGE:
                 return f"grant it REPLICATION SLAVE on *.* on {model.master_key}"
-            query = ", and for ReplicationCredentialsQuery" if self._env.credentials_query else ""
-            first = "check ReplicationCredentialsQuery, or " if query and not is_in_use else ""
+            query = f", and for {self._env.account_key}" if self._env.account_key else ""
+            first = f"check {self._env.account_key}, or " if query and not is_in_use else ""
             return await self._creation_advice(attempt, account, model) or (
                 f"{first}correct the account with ALTER USER IF EXISTS on {model.master_key}; or, if its "
                 f"password was changed, set the new one in the channel of each replica in turn{query} (if "
@@ -138,7 +138,7 @@ class AccountChecks:
         if advice := await self._creation_advice(attempt, account, model):
             return advice
         is_wrong = not is_in_use and await self._has_bad_credentials(account, model)
-        return "check ReplicationCredentialsQuery" if is_wrong else ""
+        return f"check {self._env.account_key or 'ReplicationPassword'}" if is_wrong else ""
 
     async def _creation_advice(
         self, attempt: LoginAttempt, account: ReplicationAccount, model: Instance
@@ -239,7 +239,7 @@ class AccountChecks:
     async def _log_in(self, key: InstanceKey, account: ReplicationAccount, model: Instance) -> Connection:
         """Log in with or without TLS as the replica does. Trying both would count as two failed logins."""
         login = self._env.login.with_account(account.user, account.password)
-        plain, timeout = replace(login, tls=None), self._env.timing.statement
+        plain, timeout = replace(login, tls=None, offered_tls=None), self._env.timing.statement
         try:
             first = replace(login, tls_always=True) if model.allow_tls or login.tls_always else plain
             return await Connection.open(key, first, timeout=timeout)

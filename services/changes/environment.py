@@ -209,6 +209,7 @@ class Environment:
     """Whether the cluster has a ``DurabilityPolicy``."""
     supervisor: Supervisor = field(default_factory=Supervisor)
     timing: Timing = field(default_factory=Timing)
+    configured_account: ReplicationAccount | None = None
     credentials_query: str = ""
     detach_lost: bool = False
     state: ChangeState = field(default_factory=ChangeState)
@@ -217,7 +218,14 @@ class Environment:
 
     async def replication_account(self, replica: FencedSession) -> ReplicationAccount | None:
         """Read the account with which a replica connects to its source. Return None if it is unreadable."""
-        return await read_account(replica, self.credentials_query)
+        return self.configured_account or await read_account(replica, self.credentials_query)
+
+    @property
+    def account_key(self) -> str:
+        """The key from which the replication account comes, or "" if it is read from a channel."""
+        if self.configured_account:
+            return "ReplicationPassword"
+        return "ReplicationCredentialsQuery" if self.credentials_query else ""
 
     def entry(
         self,

@@ -17,6 +17,7 @@ from services.changes.failed_reconnects import tag_failed_reconnect
 from services.changes.open_restarts import OpenRestarts
 from services.changes.sessions import Sessions
 from services.changes.step_errors import RecoveryInterruptedError
+from services.changes.steps.replication_account import ReplicationAccount
 from services.changes.wait_reports import WAIT_KIND, WaitReporter
 from services.cluster_record.write_gate import WriteReason, write_gate
 from services.config import EffectiveSettings
@@ -76,6 +77,9 @@ def dry_run_environment(settings: EffectiveSettings, lease: LeaderLease) -> Envi
         cluster=cast(ClusterStore, _NoCluster()),
         utc_now=utc_now,
         timing=timing(settings),
+        configured_account=ReplicationAccount(user, settings.ReplicationPassword.reveal())
+        if (user := settings.ReplicationUser)
+        else None,
         credentials_query=settings.ReplicationCredentialsQuery,
     )
 

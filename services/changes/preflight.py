@@ -210,8 +210,10 @@ class _Checks:
         elif step.kind in MOVING and step.starts_receiver and self._accounts:
             if why := await self._accounts.check_replica(step.source, self._servers[step.instance]):
                 raise StepFailedError(step, why)
-        elif step.kind is StepKind.SET_ACCOUNT and await env.replication_account(session) is None:
-            raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
+        elif step.kind is StepKind.SET_ACCOUNT:
+            session.require_privacy()
+            if await env.replication_account(session) is None:
+                raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))
 
 
 def _required_abilities(step: Step) -> Iterator[tuple[InstanceKey, tuple[Ability, ...]]]:

@@ -24,7 +24,7 @@ from services.mysql.errors import MySQLError
 from services.mysql.protocol.server_identity import resolved_name
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.semi_sync.commit_holders import absent_but_connected_replicas
-from services.policies.polling import login
+from services.policies.logins import polling_login
 
 _LOOKUP_SECONDS = 1.0
 
@@ -58,7 +58,7 @@ class StaleDumpThreads:
         try:
             with self._locks.hold(view.cluster.id, f"the dump thread check for {names}"):
                 self._handled |= {replica.key: replica.seen_at for replica in absent}
-                session = await FencedSession.open(master, login(self._settings()), lease)
+                session = await FencedSession.open(master, polling_login(self._settings()), lease)
                 try:
                     threads = find_dump_threads(await session.processes(), absent, hosts, other_hosts)
                     for thread in threads:
@@ -84,7 +84,9 @@ class StaleDumpThreads:
         if replica.last_check_outcome in (CheckOutcome.STALLED, CheckOutcome.FAILED):
             return False  # a server whose polls hang may well accept a login
         try:
-            connection = await Connection.open(replica.key, login(self._settings()), timeout=_LOOKUP_SECONDS)
+            connection = await Connection.open(
+                replica.key, polling_login(self._settings()), timeout=_LOOKUP_SECONDS
+            )
         except MySQLError:
             return False
         connection.abort()

@@ -38,7 +38,7 @@ from services.mysql.connection import Connection, Login
 from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession, LeaderLease, LeaseEndedError
 from services.planning.failover.witness import Witness
-from services.policies.polling import login
+from services.policies.logins import polling_login
 from services.store.errors import StoreError
 from services.store.store import Store
 
@@ -128,7 +128,7 @@ class Witnesses:
                 if not now.last_io_errno:
                     await turn.enter_async_context(self._restart_locks.setdefault(cluster_id, asyncio.Lock()))
                     await asyncio.sleep(_SETTLE_SECONDS)
-                    await _wait_for_acknowledgement(master, login(self._settings()))
+                    await _wait_for_acknowledgement(master, polling_login(self._settings()))
                     now = await choose_channel(session)
                 is_started = now.receiver_state is not ThreadState.STOPPED
                 if is_started and _replicates_from(now, replica, master) and _keeps_relay_log(session, now):
@@ -146,7 +146,7 @@ class Witnesses:
     @contextlib.asynccontextmanager
     async def _session(self, key: InstanceKey) -> AsyncIterator[FencedSession]:
         settings, lease = self._settings(), self._current_lease()
-        session = await FencedSession.open(key, login(settings), lease, timeout=_OPEN_SECONDS)
+        session = await FencedSession.open(key, polling_login(settings), lease, timeout=_OPEN_SECONDS)
         try:
             yield session
         finally:

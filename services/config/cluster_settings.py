@@ -30,6 +30,7 @@ BY_CLUSTER = frozenset(
         "MoveScheduledEvents", "CloseConnectionsAfterTakeover", "CloseConnectionsAgainAfterSeconds",
         "PreRebuildProcesses", "RebuildProcesses", "RebuildTimeoutSeconds",
         "FailRecoveryOnFailedPostFailoverProcesses", "TestReplicationLogins", "ReplicationCredentialsQuery",
+        "ReplicationUser", "ReplicationPassword",
         "ProxySQLAdminAddress", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLHostgroups",
         "ProxySQLPreFailoverAction", "ProxySQLDrainMilliseconds",
     }

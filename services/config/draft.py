@@ -192,8 +192,8 @@ class SettingsBuilder:
             if credentials.second_password is not None and user_key == "MySQLTopologyUser":
                 self._set(path, "MySQLTopologySecondPassword", credentials.second_password)
 
-    def _resolve_host_account(self, entry: FrozenMap[Any], variables: Mapping[str, str]) -> FrozenMap[Any]:
-        """Apply an account's option file and its ``${NAME}`` references. Raises ConfigurationError."""
+    def _resolve_entry(self, entry: FrozenMap[Any], variables: Mapping[str, str]) -> FrozenMap[Any]:
+        """Apply an entry's option file and its ``${NAME}`` references. Raises ConfigurationError."""
         values = dict(entry)
         if path := entry.get("File"):
             read = read_credentials(Path(path))
@@ -208,22 +208,23 @@ class SettingsBuilder:
                 values[name] = Secret(variables[match[1]])
         return FrozenMap(values)
 
-    def _resolve_host_accounts(self, variables: Mapping[str, str]) -> None:
+    def _resolve_entries(self, name: str, variables: Mapping[str, str]) -> None:
         try:
-            if accounts := self._values.get(_BY_HOST):
-                self._values[_BY_HOST] = FrozenMap(
-                    {host: self._resolve_host_account(entry, variables) for host, entry in accounts.items()}
+            if entries := self._values.get(name):
+                self._values[name] = FrozenMap(
+                    {pattern: self._resolve_entry(entry, variables) for pattern, entry in entries.items()}
                 )
         except ConfigurationError as error:
             for problem in error.problems:
-                self._add_problem(self._origin(_BY_HOST), _BY_HOST, problem)
+                self._add_problem(self._origin(name), name, problem)
 
     def expand_secrets(self, env: Mapping[str, str]) -> None:
         """Resolve secrets of the form ``${NAME}`` from ``EnvironmentFile``, or else from ``env``."""
         in_file = self._read_environment_file()
         if in_file is None:
             return
-        self._resolve_host_accounts({**env, **in_file})
+        for name in (_BY_HOST, "ClusterSettings"):
+            self._resolve_entries(name, {**env, **in_file})
         for name, value in self._values.items():
             match = _VARIABLE.fullmatch(value.reveal()) if isinstance(value, Secret) else None
             if match is None or name in self._faulty:

@@ -218,6 +218,15 @@ def settings_warnings(s: Settings, given: Collection[str]) -> Iterator[tuple[str
         yield "ConsulMaxKVsPerTransaction", f"{s.ConsulMaxKVsPerTransaction} is clamped to {low}..{high}"
     if s.AuthenticationMethod == "basic" and not s.HTTPAuthUser:
         yield "AuthenticationMethod", 'is "basic", but HTTPAuthUser is empty; set a user name'
+    users = (s.ReplicationUser, *(values.get("ReplicationUser") for values in s.ClusterSettings.values()))
+    if s.ReplicationPassword and not any(users):
+        yield "ReplicationPassword", "has no effect while ReplicationUser is empty; set the user"
+    for name, values in s.ClusterSettings.items():
+        if values.get("ReplicationPassword") and not any(users):
+            yield (
+                "ClusterSettings",
+                f"the ReplicationPassword of {display_value(name)} has no effect; set ReplicationUser",
+            )
     if s.ZkPassword and not s.ZkUser:
         yield "ZkPassword", "has no effect while ZkUser is empty; set the user"
     yield from unsupported_key_warnings(s)

@@ -61,6 +61,10 @@ class Settings(UnsupportedKeys):
         return not (self.has_authentication or self.UseMutualTLS or self.AuthenticationMethod == "none")
 
     @property
+    def has_replication_account(self) -> bool:
+        return bool(self.ReplicationUser or self.ReplicationCredentialsQuery)
+
+    @property
     def uses_sqlite(self) -> bool:
         return self.BackendDB == "sqlite"
 

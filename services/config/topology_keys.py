@@ -79,6 +79,12 @@ class TopologyKeys(ServiceKeys):
     )
     MySQLTopologyUseMutualTLS: bool = key(FLAG, False, "use TLS with every server")
     MySQLTopologyUseMixedTLS: bool = key(FLAG, True, "use TLS with servers that require it")
+    MySQLTopologyPreferTLS: bool = key(
+        FLAG,
+        True,
+        "except for polls, use TLS with servers that offer it; if that fails, send them no password",
+        own=True,
+    )
     TLSCacheTTLFactor: int = key(
         NATURAL, 100, "how long a server's need for TLS is cached", never="it is detected on each connection"
     )
@@ -237,6 +243,13 @@ class TopologyKeys(ServiceKeys):
     LowerReplicaVersionAllowed: bool = key(
         FLAG, False, "allow a replica to run an older major version than its source"
     )
+    ReplicationUser: str = key(
+        TEXT,
+        "",
+        "the replicas' account, for new channels; it takes precedence over `ReplicationCredentialsQuery`",
+        own=True,
+    )
+    ReplicationPassword: Secret = key(SECRET, NO_SECRET, "password of `ReplicationUser`", own=True)
     ReplicationCredentialsQuery: str = key(
         TEXT, "", "query for the replication user and password, and optionally CA, certificate and key paths"
     )

@@ -1,4 +1,4 @@
-"""Tests the configured passwords on new connections, because open ones survive a password change."""
+"""Tests the configured passwords and TLS on new connections, because open ones survive a change."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from services.model.keys import InstanceKey
 from services.model.node_fault import NodeFault
 from services.model.plurals import name_list
 from services.mysql.connection import Connection, Login, Row
-from services.mysql.errors import MySQLError, StatementError, is_login_refused
+from services.mysql.errors import MySQLError, StatementError, is_login_refused, tls_failure_advice
 from services.mysql.privileges import SHOW_GRANTS, missing_feature_privileges
 
 _INTERVAL_SECONDS = 20.0
@@ -30,6 +30,7 @@ class LoginChecks:
         self._tested_at: dict[InstanceKey, float] = {}
         self._refusing: set[InstanceKey] = set()
         self._on_second: set[InstanceKey] = set()
+        self._tls_failures: dict[InstanceKey, str] = {}
         self._login: Login | None = None
 
     def warnings(self, servers: Mapping[InstanceKey, Instance]) -> Iterator[str]:
@@ -46,6 +47,8 @@ class LoginChecks:
             fault = NodeFault(cause, fix, kind=AdviceKind.LOGIN)
             fault.servers = frozenset(needed)
             yield fault if needed else Advice(cause, fix)
+        if failures := sorted(self._tls_failures.items()):
+            yield tls_failure_advice([key for key, _ in failures], failures[0][1])
         if self._on_second:
             yield (
                 f"only the second password logs in to {name_list(sorted(self._on_second))}: finish the "
@@ -57,10 +60,11 @@ class LoginChecks:
         now = time.monotonic()
         if login != self._login:
             self._login = login
-            self._refusing, self._on_second = set(), set()
+            self._refusing, self._on_second, self._tls_failures = set(), set(), {}
         tested = self._tested_at = {key: self._tested_at.get(key, now) for key in reachable}
         self._refusing &= tested.keys()
         self._on_second &= tested.keys()
+        self._tls_failures = {key: why for key, why in self._tls_failures.items() if key in tested}
         due = (key for key, at in tested.items() if now - at >= _INTERVAL_SECONDS)
         chosen = nsmallest(_SERVERS_PER_ROUND, due, key=tested.__getitem__)
         tested.update(dict.fromkeys(chosen, now))
@@ -88,6 +92,9 @@ class LoginChecks:
                 self._on_second.discard(key)
             return []
         self._refusing.discard(key)
+        self._tls_failures.pop(key, None)
+        if connection.tls_failure:
+            self._tls_failures[key] = connection.tls_failure
         (self._on_second.add if login.uses_second_password(key) else self._on_second.discard)(key)
         return grants
 

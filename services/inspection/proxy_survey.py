@@ -33,7 +33,7 @@ _POLICY_PLUGINS = (
     "SELECT 1 FROM information_schema.PLUGINS "
     "WHERE PLUGIN_STATUS = 'ACTIVE' AND PLUGIN_TYPE IN ('VALIDATE PASSWORD', 'PASSWORD VALIDATION')"
 )
-_CHECK_ACCOUNTS = f"SELECT User FROM mysql.user WHERE User = '{CHECK_USER}'"  # noqa: S608
+_CHECK_ACCOUNTS = f"SELECT Host AS host FROM mysql.user WHERE User = '{CHECK_USER}'"  # noqa: S608
 _MANY_HELD = 3
 """One or two held logins may be the tests of ``orchestray template``."""
 
@@ -42,13 +42,14 @@ async def proxy_steps(
     master: ServerSetup, servers: Sequence[Instance], settings: Settings
 ) -> list[SetupStep]:
     """Return the steps that enable HAProxy's login check. Without it, HAProxy checks the port."""
-    if not settings.HAProxyAgentAddress:
+    proxies = settings.HAProxyAgentAllowedNetworks
+    if not (settings.HAProxyAgentAddress and proxies):
         return []
     read = await asyncio.gather(*(_read_rules(server, login(settings)) for server in servers))
     rules = [server for server in read if server is not None]
-    steps = check_account_steps(master, rules) if len(rules) == len(servers) else []
+    steps = check_account_steps(master, rules, proxies) if len(rules) == len(servers) else []
     # connection_control would delay each test of a missing account longer than the last.
-    if steps and not any(server.delays_failed_logins for server in rules):
+    if steps and all(server.check_hosts is None and not server.delays_failed_logins for server in rules):
         uses_sha2 = uses_sha2_check(server.version for server in servers)
         with suppress(OSError):
             address = master.instance.polled_address
@@ -88,15 +89,15 @@ async def _read_rules(server: Instance, credentials: Login) -> LoginRules | None
                 requires_tls=variables.get(_NEEDS_TLS) == "ON",
                 has_password_policy=bool(plugins) or _POLICY_COMPONENT in variables,
                 delays_failed_logins=_delays_failed_logins(variables),
-                has_check_user=await _has_check_user(connection),
+                check_hosts=await _check_hosts(connection),
             )
     except MySQLError:
         return None
 
 
-async def _has_check_user(connection: Connection) -> bool | None:
+async def _check_hosts(connection: Connection) -> tuple[str, ...] | None:
     try:
-        return bool((await connection.query(_CHECK_ACCOUNTS, timeout=_SECONDS))[0])
+        return tuple(row["host"] for row in (await connection.query(_CHECK_ACCOUNTS, timeout=_SECONDS))[0])
     except StatementError as error:
         if error.errno in _ACCESS_DENIED:
             return None

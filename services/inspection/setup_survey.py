@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from services.config import Settings
@@ -12,7 +12,7 @@ from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import dialect_for, modern_columns
-from services.mysql.errors import MySQLError, StatementError
+from services.mysql.errors import MySQLError, StatementError, tls_failure_advice
 from services.mysql.privileges import (
     MYSQL_READS,
     SHOW_GRANTS,
@@ -20,7 +20,7 @@ from services.mysql.privileges import (
     missing_feature_privileges,
     missing_privileges,
 )
-from services.planning.credentials import CREDENTIALS_QUERY
+from services.planning.credentials import CREDENTIALS_QUERY, CREDENTIALS_TABLE
 from services.planning.setup.boot import BootRisk, boot_notes, boot_risks, due_restart
 from services.planning.setup.configuration import missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
@@ -79,7 +79,7 @@ async def read_setup_plan(
         reopens_master=settings.RecoverNonWriteableMaster,
         rejoin_policy=settings.RejoinPolicy,
         has_rebuild_processes=bool(settings.RebuildProcesses),
-        credentials_query=settings.ReplicationCredentialsQuery,
+        credentials_query=_credentials_query(settings),
         given_keys=given_keys,
         is_manual=is_manual,
     )
@@ -89,13 +89,14 @@ async def read_setup_plan(
     results = await asyncio.gather(*((read or read_setup)(server, planned) for server in servers))
     setups = {setup.instance.key: setup for setup in results if setup is not None}
     steps = grant_steps(master, list(setups.values()))
+    notes = list(_password_notes(setups.values()))
     if master.in_group:
-        return SetupPlan(steps)
+        return SetupPlan(steps, notes=notes)
     unread = (f"{server.key} cannot be read" for server in servers if server.key not in setups)
-    plan = SetupPlan(steps, next(unread, "") or obstacle)
+    plan = SetupPlan(steps, next(unread, "") or obstacle, notes=notes)
     own, replicas = setups.pop(master.key, None), list(setups.values())
     if own is not None and len(servers) > 1:
-        plan = replace(plan, risks=boot_risks(own, replicas, goal), notes=list(boot_notes(own, goal)))
+        plan = replace(plan, risks=boot_risks(own, replicas, goal), notes=[*notes, *boot_notes(own, goal)])
     if own is None or plan.limit or not replicas or (master.missing_grant and not master.registered_replicas):
         again = SetupStep(Action.MANUAL, "run this check again, which can then see more")
         return replace(plan, steps=[*steps, again] if steps else [])
@@ -112,6 +113,20 @@ async def read_setup_plan(
             *precaution_notes(own, replicas),
         ],
     )
+
+
+def _credentials_query(settings: Settings) -> str:
+    return "" if settings.ReplicationUser else settings.ReplicationCredentialsQuery
+
+
+def _password_notes(servers: Collection[ServerSetup]) -> Iterator[str]:
+    if failing := [server for server in servers if server.tls_failure]:
+        yield str(tls_failure_advice([server.instance.key for server in failing], failing[0].tls_failure))
+    if any(server.has_credentials_row for server in servers):
+        yield (
+            f"any account that can read {CREDENTIALS_TABLE} or the binary log can read the replication "
+            "password: `orchestray setup` moves it to the node's secrets"
+        )
 
 
 def _mode_notes(master: Instance, goal: SetupGoal, *, adds_policy: bool) -> Iterator[str]:
@@ -144,7 +159,7 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
                 row["name"]: str(row["value"]) for row in await _select(connection, _PERSISTED) or ()
             }
             origins = await _select(connection, _UNCHANGED_MARIADB if server.is_mariadb else _UNCHANGED_MYSQL)
-            uses_table = settings.ReplicationCredentialsQuery == CREDENTIALS_QUERY
+            uses_table = _credentials_query(settings) == CREDENTIALS_QUERY
             has_row = uses_table and bool(await _select(connection, _CREDENTIALS_ROW))
             channels = await _select(connection, dialect_for(version).channels)
     except MySQLError:
@@ -160,6 +175,7 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
         has_replica_role=any(row["Value"] in ("IDLE_SLAVE", "ACTIVE_SLAVE") for row in role),
         account=account,
         has_credentials_row=has_row,
+        tls_failure=connection.tls_failure,
         connect_retry=None if seconds is None else int(seconds),
         retry_count=None if count is None else int(count),
     )
@@ -192,7 +208,7 @@ def _tables_to_read(version: str, settings: Settings) -> dict[str, str]:
     if "mariadb" in version.lower():
         return {}
     tables = {MYSQL_READS: "performance_schema.replication_applier_configuration"}
-    if not settings.ReplicationCredentialsQuery:
+    if not settings.has_replication_account:
         tables["mysql.slave_master_info"] = "mysql.slave_master_info"
     return tables
 

@@ -15,7 +15,8 @@ from services.model.instance import CheckOutcome, Observation
 from services.model.keys import InstanceKey
 from services.monitoring.inventory import Inventory
 from services.mysql.watching.watcher import Watcher
-from services.policies.polling import inventory_policy, login, watch_policy
+from services.policies.logins import polling_login
+from services.policies.polling import inventory_policy, watch_policy
 
 _LIMIT_SECONDS = 60.0
 _QUERIES_SECONDS = 1.0
@@ -50,7 +51,7 @@ class _Discovery:
     def __init__(self, settings: Settings) -> None:
         self.inventory = Inventory(inventory_policy(settings))
         self.watchers: dict[InstanceKey, Watcher] = {}
-        self._login, self._policy = login(settings), watch_policy(settings)
+        self._login, self._policy = polling_login(settings), watch_policy(settings)
         self._awaited: set[InstanceKey] = set()
 
     async def run(self, seeds: Collection[InstanceKey]) -> None:

@@ -38,6 +38,7 @@ from services.mysql.errors import (
     LostError,
     StatementError,
     connect_outcome,
+    tls_failure_advice,
 )
 from services.mysql.login import Login, TlsFiles, tls_context
 from services.mysql.protocol.exchange import Exchange, NoReplyError
@@ -87,6 +88,8 @@ class Connection:
         self._closed = False
         self._busy = False
         self._opened_at = time.monotonic()
+        self.tls_failure = ""
+        """Why the connection lacks the TLS that the server offers and the login prefers."""
         self._released = threading.Lock()  # acquired once, by the thread that closes the descriptor
 
     @classmethod
@@ -165,6 +168,27 @@ class Connection:
     async def _negotiate_tls(
         cls, key: InstanceKey, login: Login, timeout: float, greeted: Callable[[], None]
     ) -> Connection:
+        """A failed handshake must not stop a failover, so it only bars passwords from the connection."""
+        if login.offered_tls is None or login.tls_always:
+            return await cls._with_required_tls(key, login, timeout, greeted)
+        try:
+            deadline = asyncio.get_running_loop().time() + timeout
+            return await cls._open(
+                key, login, login.offered_tls, deadline, timeout, greeted=greeted, is_optional=True
+            )
+        except ConnectError as error:
+            if error.errno != TLS_FAILED and not isinstance(error, _UnusableFilesError):
+                raise
+            failure = error.text
+        connection = await cls._with_required_tls(key, login, timeout, greeted)
+        if not connection.uses_tls:
+            connection.tls_failure = failure
+        return connection
+
+    @classmethod
+    async def _with_required_tls(
+        cls, key: InstanceKey, login: Login, timeout: float, greeted: Callable[[], None]
+    ) -> Connection:
         deadline = asyncio.get_running_loop().time() + timeout
 
         async def attempt(tls: TlsFiles | None) -> Connection:
@@ -215,12 +239,14 @@ class Connection:
         timeout: float,
         *,
         greeted: Callable[[], None],
+        is_optional: bool = False,
     ) -> Connection:
         loop = asyncio.get_running_loop()
         raw = await connected_socket(key, login.allowed_networks, deadline, timeout, cls.threads)
         try:
             deadline += round_trips.allowance(_GREETING_ROUND_TRIPS, key.hostname)
-            await await_greeting(key, raw, deadline, timeout)
+            if not await await_greeting(key, raw, deadline, timeout) and is_optional:
+                tls = None
             greeted()
             deadline += round_trips.allowance(_AUTHENTICATION_ROUND_TRIPS, key.hostname)
             options: dict[str, Any] = {"ssl": _context_for(key, tls)} if tls else {"ssl_disabled": True}
@@ -425,6 +451,11 @@ class Connection:
     @property
     def uses_tls(self) -> bool:
         return isinstance(self._socket(), ssl.SSLSocket)
+
+    def require_privacy(self) -> None:
+        """Call this before a password is sent or read. Raises StatementError."""
+        if self.tls_failure:
+            raise StatementError(self.key, str(tls_failure_advice([self.key], self.tls_failure)), TLS_FAILED)
 
     @property
     def closed(self) -> bool:

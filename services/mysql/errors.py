@@ -9,11 +9,13 @@ MySQLError
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from services.model.advice import Advice
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
+from services.model.plurals import name_list
 from services.mysql.privileges import MYSQL_READS, required_privilege
 
 CERTIFICATE_REFUSED = "certificate verify failed"
@@ -131,3 +133,12 @@ def is_login_refused(error: MySQLError) -> bool:
     """Return whether the account cannot log in, or cannot run its first statement."""
     is_denied = isinstance(error, ConnectError) and error.outcome is CheckOutcome.DENIED
     return is_denied or error.errno in (_PASSWORD_EXPIRED, CLEARTEXT_REFUSED, *ACCOUNT_BLOCKED)
+
+
+def tls_failure_advice(servers: Sequence[InstanceKey], failure: str) -> Advice:
+    return Advice(
+        f"TLS is offered by {name_list(servers)}, but fails ({failure}), so takeovers, rejoins and rebuilds "
+        "that need a password there are refused",
+        'correct the certificate or the MySQLTopologySSL… keys, or set "MySQLTopologyPreferTLS": false to '
+        "send passwords in clear text",
+    )

@@ -52,6 +52,8 @@ class Login:
     tls: TlsFiles | None = None
     tls_always: bool = False
     """If False, TLS is used only if the server (error 3159) or the account (error 1045) requires it."""
+    offered_tls: TlsFiles | None = None
+    """If set, TLS is also used with every server that offers it, unless the handshake fails."""
     observes_only: bool = False
     """If True, this login cannot open a session that changes a server."""
     second_password: str = field(default="", repr=False)

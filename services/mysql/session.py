@@ -301,6 +301,10 @@ class FencedSession:
         session._lock, session._ping_task = self._lock, asyncio.ensure_future(session._keep_alive())
         return session
 
+    def require_privacy(self) -> None:
+        """Call this before a password is sent or read. Raises StatementError."""
+        self._connection.require_privacy()
+
     def select_channel(self, known: Instance) -> None:
         """Make the statements of ``dialect`` specify the server's channel name, if the server needs it.
 

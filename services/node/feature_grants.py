@@ -52,6 +52,6 @@ def _unmet_needs(server: Instance, settings: Settings) -> Iterator[tuple[str, st
     )
     # The account is read rarely, so a server that has just become a replica seems to have none.
     is_denied = any(feature is Feature.REJOIN for feature, _ in server.missing_feature_privileges)
-    is_available = server.replication_credentials_available or settings.ReplicationCredentialsQuery
+    is_available = server.replication_credentials_available or settings.has_replication_account
     if needs_account and is_denied and not is_available:
         yield "RejoinPolicy: rejoins may be refused", "SELECT ON mysql.slave_master_info"

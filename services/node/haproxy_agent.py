@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import cast
 
@@ -29,6 +29,7 @@ from services.model.addresses import is_allowed
 from services.model.keys import InstanceKey
 from services.model.writer_change import WriterChange
 from services.node.interface import Node
+from services.node.refused_proxies import RefusedProxies
 
 _REQUEST_BYTES = 512
 _REQUEST_SECONDS = 1.0
@@ -151,6 +152,7 @@ class HAProxyAgent:
         files = raise_open_file_limit()
         self._max_connections = min(_CONNECTIONS_MAX, max(files - _OTHER_FILES, files // 4))
         self._warnings: set[str] = set()
+        self._refused = RefusedProxies()
         self._checks = WriterChecks()
         self._has_unrouted = False
         self._announced = AnnouncedWriters()
@@ -196,7 +198,7 @@ class HAProxyAgent:
         if peer is None:
             return False
         if not is_allowed(peer[0], self._node.settings.HAProxyAgentAllowedNetworks):
-            self.warn_once(f"{unmapped(peer[0])} gets no reply: it is outside HAProxyAgentAllowedNetworks")
+            self.warn_once(self._refused.note(unmapped(peer[0]), time.monotonic()))
             return False
         if self.connections > self._max_connections:
             self.warn_once(
@@ -204,6 +206,9 @@ class HAProxyAgent:
                 "limit on open files, or remove `hold` from the readers' agent-send"
             )
         return self.connections <= self._max_connections
+
+    def health_warnings(self) -> Iterator[str]:
+        return self._refused.warnings(time.monotonic())
 
     def serve(self, check: _Check, request: str) -> None:
         if not request.startswith(HOLD):

@@ -19,7 +19,7 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
 from services.mysql.protocol.column_values import flag
 from services.policies.integrations import key_value_stores, webhook_policy
-from services.policies.polling import login
+from services.policies.logins import polling_login
 from services.store.errors import StoreError
 from services.store.store import Store
 
@@ -99,7 +99,7 @@ class Publishing:
     async def _why_not_publish(self, key: InstanceKey) -> str:
         """Return why a server must not be published, or "". A deposed master may be writable until fenced."""
         try:
-            connection = await Connection.open(key, login(self._settings()), timeout=_CONFIRM_SECONDS)
+            connection = await Connection.open(key, polling_login(self._settings()), timeout=_CONFIRM_SECONDS)
             try:
                 ((row,),) = await connection.query("SELECT @@version AS version", timeout=_CONFIRM_SECONDS)
                 query = f"SELECT {dialect_for(str(row['version'])).is_read_only} AS closed"

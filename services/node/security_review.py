@@ -131,7 +131,8 @@ def _exposed_password(settings: Settings, servers: Collection[Instance]) -> Iter
     if not settings.MySQLTopologyUseMutualTLS:
         plain = sorted(server.key for server in servers if server.seen_at and not server.is_polled_over_tls)
         allows, warning = (
-            "anyone on the network path can read the replication password, or pose as a server",
+            "anyone on the network path can pose as a server, and read the replication password unless TLS "
+            "is offered and preferred",
             "",
         )
         if plain and settings.MySQLTopologySSLVerifyHostname:

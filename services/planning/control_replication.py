@@ -159,7 +159,7 @@ def delay(subject: Subject) -> _Steps:
 
 def change_credentials(subject: Subject) -> _Steps:
     instance = subject.instance
-    what = "set the replication credentials from ReplicationCredentialsQuery"
+    what = "set the configured replication credentials"
     return (step(instance, StepKind.SET_ACCOUNT, what, threads=running_threads(instance)),)
 
 

@@ -1,34 +1,28 @@
-"""The table from which ``ReplicationCredentialsQuery`` reads the replication account."""
+"""The configuration that names the replication account."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 
 from services.model.instance import Instance
 
 CREDENTIALS_TABLE = "meta.replication"
 CREDENTIALS_QUERY = f"SELECT user, password FROM {CREDENTIALS_TABLE}"  # noqa: S608
-_COLUMNS = "user VARCHAR(80) PRIMARY KEY, password VARCHAR(80)"
+"""A ``ReplicationCredentialsQuery`` whose password ``orchestray setup`` moves to the node's secrets."""
 
 
-def table_statements(account: str) -> list[str]:
-    """Return the statements that create the table, and let orchestray's ``account`` read it."""
-    return [
-        "CREATE DATABASE IF NOT EXISTS meta",
-        f"CREATE TABLE IF NOT EXISTS {CREDENTIALS_TABLE} ({_COLUMNS})",
-        *([f"GRANT SELECT ON {CREDENTIALS_TABLE} TO {account}"] if account else []),
-    ]
+def replication_user(servers: Iterable[Instance]) -> str:
+    return next(filter(None, (server.replication_user for server in servers)), "USER")
 
 
-def row_statement(servers: Iterable[Instance]) -> str:
-    """Return the statement that stores the account, with a placeholder for what is unknown."""
-    user = next(filter(None, (server.replication_user for server in servers)), "USER").replace("'", "''")
-    return f"REPLACE INTO {CREDENTIALS_TABLE} VALUES ('{user}', 'PASSWORD')"  # noqa: S608
+def account_keys(user: str) -> dict[str, str]:
+    return {"ReplicationUser": user, "ReplicationPassword": "PASSWORD"}
 
 
-def credentials_fix(master: Instance, servers: Iterable[Instance]) -> str:
-    statements = "; ".join((*table_statements(master.account), row_statement(servers)))
+def credentials_fix(servers: Iterable[Instance]) -> str:
+    keys = json.dumps(account_keys(replication_user(servers)))[1:-1]
     return (
-        f'set ReplicationCredentialsQuery to "{CREDENTIALS_QUERY}" and reload the node, and with the '
-        f"replication account's login filled in, run on {master.key}: {statements};"
+        f"with the replication account's login filled in, add {keys} to this cluster's ClusterSettings and "
+        "reload the node; or set ReplicationCredentialsQuery"
     )

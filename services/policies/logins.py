@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from services.config import Settings
 from services.config.values import Secret
 from services.mysql.login import HostAccount, Login, TlsFiles
@@ -9,20 +11,19 @@ from services.mysql.login import HostAccount, Login, TlsFiles
 
 def login(settings: Settings) -> Login:
     """Return the credentials and TLS settings for connecting to topology servers."""
-    files = None
-    if settings.MySQLTopologyUseMutualTLS or settings.MySQLTopologyUseMixedTLS:
-        files = TlsFiles(
-            ca=settings.MySQLTopologySSLCAFile,
-            certificate=settings.MySQLTopologySSLCertFile,
-            private_key=settings.MySQLTopologySSLPrivateKeyFile,
-            verify=not settings.MySQLTopologySSLSkipVerify,
-            verifies_name=settings.MySQLTopologySSLVerifyHostname,
-        )
+    files = TlsFiles(
+        ca=settings.MySQLTopologySSLCAFile,
+        certificate=settings.MySQLTopologySSLCertFile,
+        private_key=settings.MySQLTopologySSLPrivateKeyFile,
+        verify=not settings.MySQLTopologySSLSkipVerify,
+        verifies_name=settings.MySQLTopologySSLVerifyHostname,
+    )
     return Login(
         user=settings.MySQLTopologyUser,
         password=settings.MySQLTopologyPassword.reveal(),
-        tls=files,
+        tls=files if settings.MySQLTopologyUseMutualTLS or settings.MySQLTopologyUseMixedTLS else None,
         tls_always=settings.MySQLTopologyUseMutualTLS,
+        offered_tls=files if settings.MySQLTopologyPreferTLS else None,
         observes_only=settings.ObserveOnly,
         second_password=settings.MySQLTopologySecondPassword.reveal(),
         by_host=tuple(
@@ -37,3 +38,8 @@ def login(settings: Settings) -> Login:
         allowed_networks=settings.MySQLTopologyAllowedNetworks,
         allows_cleartext=settings.AllowCleartextPasswords,
     )
+
+
+def polling_login(settings: Settings) -> Login:
+    """Return the login for polls and signs of life. They carry no password, so TLS would only slow them."""
+    return replace(login(settings), offered_tls=None)

@@ -19,7 +19,7 @@ def operation_policy(
     takeover = TakeoverPolicy(
         replication=replication_policy(settings),
         promotion=promotion_policy(settings),
-        queries_account=bool(settings.ReplicationCredentialsQuery),
+        queries_account=settings.has_replication_account,
         may_choose=kind_of(name).chooses_successor,
         forced=kind_of(name).is_forced_takeover,
     )

@@ -46,7 +46,7 @@ def _discovery_policy(settings: Settings) -> DiscoveryPolicy:
     return DiscoveryPolicy(
         ignored_users=settings.DiscoveryIgnoreReplicationUsernameFilters,
         external_sources=settings.ExternalSourceFilters,
-        has_credentials=bool(settings.ReplicationCredentialsQuery),
+        has_credentials=settings.has_replication_account,
         watches_events=True in values_in_use(settings, "MoveScheduledEvents"),
         watches_acknowledgements=values_in_use(settings, "DurabilityPolicy") != {"unmanaged"},
     )

@@ -6,6 +6,7 @@ import math
 from functools import partial
 
 from services.config import KEYS, EffectiveSettings, Settings, endpoint_matches
+from services.config.settings import values_in_use
 from services.host import round_trips
 from services.integrations.publish.hook_commands import HookKind, HookPolicy
 from services.planning.eligibility import PromotionPolicy
@@ -45,7 +46,7 @@ def ahead_replica_wait_seconds(settings: Settings) -> int:
 
 
 def hook_policy(settings: EffectiveSettings) -> HookPolicy:
-    values = (getattr(settings, name).reveal() for name in _SECRETS)
+    values = (secret.reveal() for name in _SECRETS for secret in values_in_use(settings, name))
     return HookPolicy(
         commands={kind: () if settings.ObserveOnly else getattr(settings, kind.value) for kind in HookKind},
         fence_required=settings.FenceProcessesRequired,

@@ -6,9 +6,11 @@ migrates it in one exclusive transaction, while the others wait and then find th
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from threading import Lock
 
@@ -49,7 +51,18 @@ def prepare(path: Path) -> None:
             f"the store {path} cannot be created ({error.strerror}): create its directory and make it "
             "writable for this user, or configure another file"
         ) from error
+    _make_private(path)
     _run_with_retries(path, "rwc", _upgrade)
+
+
+def _make_private(path: Path) -> None:
+    """The store has the secret that signs changes. SQLite gives new journals the mode of the main file."""
+    with suppress(OSError):  # it exists, or SQLite reports the cause. Closing an open store would unlock it
+        os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+    for suffix in ("", "-wal", "-shm"):
+        with suppress(OSError):  # only its owner may change it
+            file = Path(f"{path}{suffix}")
+            file.chmod(file.stat().st_mode & 0o700)
 
 
 def verify(path: Path) -> None:

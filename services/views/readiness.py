@@ -140,7 +140,7 @@ def _replication_account_notes(replicas: Iterable[Instance]) -> Iterator[str]:
     for replica in replicas:
         is_readable = replica.replication_credentials_available or replica.stored_user is not None
         if replica.is_last_check_valid and not is_readable:
-            fix = "set ReplicationCredentialsQuery"
+            fix = "set ReplicationUser and ReplicationPassword"
             if not replica.is_mariadb:
                 table = " and master_info_repository = TABLE" if replica.version.startswith("5.") else ""
                 fix = f"they need SELECT ON mysql.slave_master_info{table}, or else {fix}"

@@ -237,13 +237,13 @@ def test_only_the_service_of_the_members_includes_unready_pods() -> None:
     assert includes_unready == {"orchestray-nodes": True, "orchestray": False}
 
 
-def test_the_client_in_a_pod_has_the_login_of_the_api() -> None:
+def test_the_pods_serve_and_probe_over_tls_with_the_mounted_certificate() -> None:
     manifests = {manifest["kind"]: manifest for manifest in _manifests()}
     settings = json.loads(manifests["ConfigMap"]["data"]["orchestray.conf.json"])
     (container,) = manifests["StatefulSet"]["spec"]["template"]["spec"]["containers"]
-    variables = {entry["name"]: entry.get("value") or entry["valueFrom"] for entry in container["env"]}
-    assert variables["ORCHESTRATOR_AUTH_USER"] == settings["HTTPAuthUser"]
-    assert variables["ORCHESTRATOR_AUTH_PASSWORD"] == variables[settings["HTTPAuthPassword"].strip("${}")]
+    (folder,) = (mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == "tls")
+    assert settings["UseSSL"] and settings["SSLCertFile"] == f"{folder}/node.pem"
+    assert {probe["httpGet"]["scheme"] for name, probe in container.items() if "Probe" in name} == {"HTTPS"}
 
 
 def test_kubernetes_does_not_roll_the_pods_by_itself() -> None:

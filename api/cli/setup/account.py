@@ -1,4 +1,4 @@
-"""Plans the node's account on the servers, and the row with the replication password."""
+"""Plans the node's account on the servers, and finds the replication password."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from services.inspection.setup_survey import all_grants, read_setup
 from services.model.instance import Instance
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
-from services.mysql.errors import MySQLError, StatementError
+from services.mysql.errors import TLS_FAILED, MySQLError, StatementError
 from services.mysql.literals import quoted_text
-from services.planning.credentials import CREDENTIALS_QUERY, CREDENTIALS_TABLE
+from services.planning.credentials import CREDENTIALS_QUERY
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 from services.planning.setup.proxy_account import uses_sha2_check
 from services.policies.logins import login
@@ -88,7 +88,7 @@ class NodeAccount:
             seen,
             account=self.name,
             grants=own.grants if own else all_grants(server.version, self.name, settings),
-            has_credentials_row=own is not None and own.has_credentials_row,
+            has_credentials_row=False,  # so that the plan moves the password
         )
 
     def steps(self) -> list[SetupStep]:
@@ -139,15 +139,18 @@ class ReplicationAccount:
     def stored_password(self) -> str:
         """Return "" unless a replica reveals it."""
         query = dialect_for(self._replica.version).stored_credentials_query
-        rows = self._admin.read(self._replica.key, query) if query else []
+        rows = self._admin.read_secret(self._replica.key, query) if query else []
         return str(rows[0]["password"] or "") if rows else ""
 
-    def password_in_table(self) -> str | None:
+    def password_in_table(self) -> str:
+        """Return "" unless the table of `CREDENTIALS_QUERY` has this account."""
         try:
-            rows = self._admin.read(self._master.key, CREDENTIALS_QUERY)
-        except StatementError:  # there is no such table yet
-            return None
-        return str(rows[0]["password"]) if rows else None
+            rows = self._admin.read_secret(self._master.key, CREDENTIALS_QUERY)
+        except StatementError as error:
+            if error.errno == TLS_FAILED:
+                raise
+            return ""
+        return next((str(row["password"]) for row in rows if row["user"] == self.user), "")
 
     def is_wrong(self, password: str) -> bool:
         """Compare hashes where that is possible, because a failed login could lock the account."""
@@ -159,11 +162,6 @@ class ReplicationAccount:
         hashes = [row["hash"] for row in rows]
         is_known = bool(rows) and all(row["plugin"] == _NATIVE for row in rows)
         return is_known and (_native_hash(password) if password else "") not in hashes
-
-    def store(self, password: str) -> None:
-        values = f"{quoted_text(self.user)}, CONVERT(X'{password.encode().hex()}' USING utf8mb4)"
-        statement = f"REPLACE INTO {CREDENTIALS_TABLE} (user, password) VALUES ({values})"  # noqa: S608
-        self._admin.run(self._master.key, [statement], has_secret=True)
 
 
 def _native_hash(password: str) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -21,7 +20,6 @@ from services.mysql.clients.exempt_accounts import ExemptAccount, read_exempt_ac
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, secret_statement
-from services.mysql.login import TlsFiles
 from services.policies.logins import login
 
 LOGIN_KEYS = tuple(
@@ -57,6 +55,10 @@ class Administrator:
         """Raises MySQLError."""
         return asyncio.run(self._query(key, query))[-1]
 
+    def read_secret(self, key: InstanceKey, query: str) -> list[Row]:
+        """Read rows that contain a password. Raises MySQLError."""
+        return asyncio.run(self._query(key, query, _NO_LOG))[-1]
+
     def exempt_accounts(self, server: Instance) -> tuple[ExemptAccount, ...]:
         """Return the accounts that can write despite read_only. Raises MySQLError or SetupError."""
         if not server.is_mariadb:
@@ -76,18 +78,15 @@ class Administrator:
             asyncio.run(self._query(key, "; ".join(statements)))
 
     async def _query(self, key: InstanceKey, sql: str, *preparations: str) -> list[list[Row]]:
-        async with await self._connect(key, prefers_tls=bool(preparations)) as connection:
+        async with await self._connect(key) as connection:
+            if preparations:
+                connection.require_privacy()
             await connection.query("; ".join((_SESSION, *preparations)), timeout=_CONNECT_SECONDS)
             return await connection.query(sql, timeout=_STATEMENT_SECONDS)
 
-    async def _connect(self, key: InstanceKey, *, prefers_tls: bool) -> Connection:
-        usual = login(self.acting_in(self._settings))
-        if prefers_tls and not usual.tls_always:
-            with suppress(ConnectError):  # the node would not use TLS there either
-                encrypted = replace(usual, tls=usual.tls or TlsFiles(), tls_always=True)
-                return await Connection.open(key, encrypted, timeout=_CONNECT_SECONDS)
+    async def _connect(self, key: InstanceKey) -> Connection:
         try:
-            return await Connection.open(key, usual, timeout=_CONNECT_SECONDS)
+            return await Connection.open(key, login(self.acting_in(self._settings)), timeout=_CONNECT_SECONDS)
         except ConnectError as error:
             if error.outcome is CheckOutcome.DENIED:
                 raise SetupError(

@@ -1,9 +1,10 @@
-"""Adds keys and secrets to the node's configuration. A value that it has is never changed."""
+"""Adds keys and secrets to the node's configuration. A value that it has is changed only on request."""
 
 from __future__ import annotations
 
 import json
 import os
+import re
 import secrets
 import stat
 import string
@@ -60,23 +61,42 @@ class ConfigFile:
 
     def add(self, name: str, value: object) -> None:
         if not self.has(name):
-            self._set(name, value)
+            self.replace(name, value)
 
     def add_items(self, name: str, items: Iterable[str]) -> None:
         old = self._get(name) or []
         if new := [item for item in items if item not in old]:
-            self._set(name, [*old, *new])
+            self.replace(name, [*old, *new])
 
     def add_entries(self, name: str, entries: Mapping[str, object]) -> None:
         old = self._get(name) or {}
         if new := {key: value for key, value in entries.items() if key not in old}:
-            self._set(name, old | new)
+            self.replace(name, old | new)
 
     def add_for_cluster(self, alias: str, keys: Mapping[str, object]) -> None:
+        old = self._of_cluster(alias)
+        self._set_for_cluster(alias, old | dict(keys) | old)
+
+    def set_replication_account(self, alias: str, user: str, password: str) -> None:
+        old = self._of_cluster(alias)
+        variable = f"ORCHESTRAY_REPLICATION_PASSWORD_{re.sub(r'[^A-Z0-9]', '_', alias.upper())}"
+        while variable in self._variables and old.get("ReplicationPassword") != f"${{{variable}}}":
+            variable += "_"  # it belongs to a cluster with a similar alias
+        self.add("EnvironmentFile", str(self.secrets_path))
+        self._new_variables[variable] = password
+        self._set_for_cluster(
+            alias, old | {"ReplicationUser": user, "ReplicationPassword": f"${{{variable}}}"}
+        )
+
+    def _of_cluster(self, alias: str) -> dict[str, object]:
         by_cluster = self._get("ClusterSettings") or {}
-        entry = alias if alias in by_cluster else f"alias={alias}"
-        old = by_cluster.get(entry, {})
-        self._set("ClusterSettings", by_cluster | {entry: old | dict(keys) | old})
+        return dict(by_cluster.get(alias, by_cluster.get(f"alias={alias}", {})))
+
+    def _set_for_cluster(self, alias: str, keys: Mapping[str, object]) -> None:
+        by_cluster = self._get("ClusterSettings") or {}
+        self.replace(
+            "ClusterSettings", by_cluster | {alias if alias in by_cluster else f"alias={alias}": keys}
+        )
 
     def add_password(self, name: str, variable: str) -> None:
         """Refer to a variable, which gets a random value unless the file of secrets has one."""
@@ -120,6 +140,7 @@ class ConfigFile:
     def _save_secrets(self) -> None:
         path = self.secrets_path
         old = read_text(path).splitlines() if exists(path) else []
+        old = [line for line in old if line.partition("=")[0] not in self._new_variables]
         is_private = exists(path) and not path.stat().st_mode & stat.S_IRWXO
         lines = (*old, *(f"{name}={_quoted(value)}" for name, value in self._new_variables.items()))
         write_file(path, "".join(f"{line}\n" for line in lines).encode(), like=path if is_private else None)
@@ -132,7 +153,7 @@ class ConfigFile:
     def _get(self, name: str) -> Any:
         return None if (index := self._index(name)) is None else self._pairs[index][1]
 
-    def _set(self, name: str, value: object) -> None:
+    def replace(self, name: str, value: object) -> None:
         if (index := self._index(name)) is None:
             self._pairs.append((name, value))
         else:

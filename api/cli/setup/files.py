@@ -15,8 +15,8 @@ from api.cli.setup.terminal import SetupError
 _SERVICE_GROUP = "orchestray"
 
 
-def write_file(path: Path, content: bytes, *, like: Path | None = None) -> None:
-    """Replace a file. It gets the owner and mode of ``like``, or else only the service can read it."""
+def write_file(path: Path, content: bytes, *, like: Path | None = None, mode: int = 0) -> None:
+    """Replace a file. Without ``like``, whose owner and mode it gets, or ``mode``, it is the service's."""
     path = path.resolve()
     temporary = path.with_name(f".{path.name}.new")
     temporary.unlink(missing_ok=True)
@@ -25,6 +25,8 @@ def write_file(path: Path, content: bytes, *, like: Path | None = None) -> None:
             found = like.stat()
             os.fchown(file.fileno(), found.st_uid, found.st_gid)
             os.fchmod(file.fileno(), stat.S_IMODE(found.st_mode))
+        elif mode:
+            os.fchmod(file.fileno(), mode)
         elif (group := _service_group()) is not None:
             os.fchown(file.fileno(), -1, group)
             os.fchmod(file.fileno(), 0o640)

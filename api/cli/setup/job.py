@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 
-from api.cli.setup.account import ReplicationAccount
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.planning import Proposal
@@ -53,15 +52,16 @@ class Job:
 
     def _change(self, step: SetupStep) -> None:
         if step.action is Action.CONFIGURATION:
-            self._config.add_for_cluster(self._proposal.alias, keys_of(step))
+            alias, keys = self._proposal.alias, keys_of(step)
+            if step.need is Need.REPLICATION_PASSWORD:
+                password = self._proposal.replication_password
+                self._config.set_replication_account(alias, keys["ReplicationUser"], password)
+            else:
+                self._config.add_for_cluster(alias, keys)
             self._config.save()
-            say(f"{self._config.path}: added {', '.join(keys_of(step))}")
+            say(f"{self._config.path}: added {', '.join(keys)}")
             return
         (key,) = step.servers
-        if step.need is Need.REPLICATION_PASSWORD:
-            say(f"{key}: store the replication password")
-            ReplicationAccount(self._proposal.found, self._admin).store(self._proposal.replication_password)
-            return
         say(f"{key}: {step.text}")
         if step.need is Need.ACCOUNT_PASSWORD:
             self._proposal.account.create()

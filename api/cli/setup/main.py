@@ -9,12 +9,13 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 
 from api.cli.check_report import cluster_reports, survey_all
-from api.cli.setup.administrator import Administrator
+from api.cli.setup.administrator import Administrator, addresses_of
+from api.cli.setup.api_tls import create_certificate, lacks_certificate
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import find_cluster, typed_servers
 from api.cli.setup.files import locked_folder
 from api.cli.setup.job import Job
-from api.cli.setup.node_keys import add_cluster, add_names, add_node, choose_alias, is_node_running
+from api.cli.setup.node_keys import add_cluster, add_names, add_node, choose_alias, running_node
 from api.cli.setup.option_folder import OptionFolder
 from api.cli.setup.options import Options, parse
 from api.cli.setup.planning import Proposal, propose
@@ -59,7 +60,7 @@ class _Setup:
         refuse_changed_driver()
         if settings.ObserveOnly:
             raise SetupError(f"{self._config.path} has ObserveOnly, which forbids changes: remove that key")
-        self._running = settings if is_node_running(self._config) else None
+        self._running = running_node(self._config)
         typed = typed_servers(options, settings)
         self._seeds, self._admin = list(typed), Administrator(options, settings)
         self._admin.trust(address for addresses in typed.values() for address in addresses)
@@ -88,7 +89,7 @@ class _Setup:
     def _propose(self) -> Proposal:
         config, options = self._config, self._options
         found = find_cluster(self._seeds, self._admin, options, config.loaded().settings)
-        alias = choose_alias(found, config, options)
+        alias = choose_alias(found, config, options, self._running)
         add_cluster(config, found, alias, options)
         return propose(found, alias, self._admin, config, options, has_node=self._running is not None)
 
@@ -116,6 +117,7 @@ class _Setup:
         installed, steps, count = self._installed(proposal), proposal.steps, proposal.count
         return (
             self._config.is_changed
+            or lacks_certificate(self._config)
             or any(is_change(step, installed) for step in steps[:count])
             or not all(self._folder.is_current(server, steps, count) for server in proposal.plan.servers)
         )
@@ -140,6 +142,9 @@ class _Setup:
 
     def _carry_out(self, proposal: Proposal) -> None:
         installed, self.has_begun = self._installed(proposal), True
+        if lacks_certificate(self._config):
+            proxies = (network.partition("/")[0] for network in self._options.proxy)
+            create_certificate(self._config, (*proxies, *addresses_of(proposal.found.master.key)))
         self._config.save()
         for server in proposal.plan.servers:
             self._folder.save_draft(server, proposal.steps)
@@ -162,6 +167,9 @@ class _Setup:
         if steps := list(remainder.at_end(self._running)):
             say("", "Left for you, in this order:")
             print_steps(steps)
+        if offers := remainder.offers():
+            say("", "Still open, until you ask for the change:")
+            print_steps(offers)
         return 0
 
     def _print_survival(self, proposal: Proposal) -> None:

@@ -6,10 +6,13 @@ import http.client
 import re
 import socket
 from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
 from api.cli.own_node import LocalNodeClient
+from api.cli.setup.api_tls import add_tls
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
 from api.cli.setup.options import Options
@@ -17,6 +20,7 @@ from api.cli.setup.terminal import SetupError
 from services.config import Settings, cluster_matches, parse_listen_address, settings_for
 from services.model.addresses import is_loopback
 from services.model.instance import Instance
+from services.planning.setup.proxy_account import LOOPBACK_NETWORKS
 
 _FIRST_ALIAS = "main"
 _NODE_SECONDS = 5.0
@@ -34,13 +38,18 @@ def add_node(config: ConfigFile, options: Options) -> None:
         config.add("AuthenticationMethod", "basic")
         config.add("HTTPAuthUser", "dba")
         config.add_password("HTTPAuthPassword", "ORCHESTRAY_API_PASSWORD")
+    if options.tls or (options.proxy and not config.existed):
+        add_tls(config)
 
 
-def is_node_running(config: ConfigFile) -> bool:
-    try:
-        return config.existed and bool(_get(config.loaded().settings, "health/live"))
-    except _NO_NODE:
-        return False
+def running_node(config: ConfigFile) -> Settings | None:
+    """Return the settings with which a node answers. One that has not been restarted still lacks TLS."""
+    settings = config.loaded().settings
+    for candidate in dict.fromkeys((settings, replace(settings, UseSSL=False))) if config.existed else ():
+        with suppress(*_NO_NODE):
+            _get(candidate, "health/live")
+            return candidate
+    return None
 
 
 def is_api_local(settings: Settings) -> bool:
@@ -56,9 +65,9 @@ def is_agent_listening(settings: Settings) -> bool:
     return True
 
 
-def choose_alias(found: FoundCluster, config: ConfigFile, options: Options) -> str:
+def choose_alias(found: FoundCluster, config: ConfigFile, options: Options, running: Settings | None) -> str:
     settings = config.loaded().settings
-    current = (config.existed and _alias_at_node(found, settings)) or found.alias
+    current = (running and _alias_at_node(found, running)) or found.alias
     if current and options.alias not in ("", current):
         raise SetupError(f"the cluster of {found.master.key} has the alias {current}: omit --alias")
     alias = current or options.alias or _FIRST_ALIAS
@@ -100,8 +109,9 @@ def _add_agent(config: ConfigFile, options: Options, settings: Settings) -> None
             '"ListenAddress": ":3000" with authentication, and any HAProxyAgentAddress to ":3307" '
             "(docs/deploy/routing.md)"
         )
-    if options.proxy and (settings.HAProxyAgentAllowedNetworks or not config.has("HAProxyAgentAddress")):
-        config.add_items("HAProxyAgentAllowedNetworks", options.proxy)
+    if options.proxy or (settings.RaftEnabled and not config.has("HAProxyAgentAddress")):
+        own = () if settings.HAProxyAgentAllowedNetworks else LOOPBACK_NETWORKS
+        config.add_items("HAProxyAgentAllowedNetworks", (*options.proxy, *own))
     config.add("HAProxyAgentAddress", ":3307" if options.proxy or settings.RaftEnabled else "127.0.0.1:3307")
 
 

@@ -26,6 +26,9 @@ class Options:
     not_a_server: list[str]
     proxy: list[str]
     no_haproxy: bool
+    tls: bool
+    drop_password_table: bool
+    drop_open_account: bool
     manual_semi_sync: bool
     dry_run: bool
     yes: bool
@@ -60,13 +63,17 @@ def parse(words: Sequence[str]) -> Options:
         default=[],
         type=_network,
         metavar="NETWORK",
-        help="address or network of an HAProxy that does not run on this host; the API then gets a password",
+        help="address or network of an HAProxy; in a new configuration, the API gets TLS and a password",
     )
     routing("--no-haproxy", action="store_true", help="prepare nothing for HAProxy")
     add("--manual-semi-sync", action="store_true", help="as for `orchestray check`")
     add("--options-installed", action="store_true", help="the servers have the option files of the last run")
     add("--dry-run", action="store_true", help="print the plan, and change nothing")
     add("--yes", action="store_true", help="accept the plan; this answers no question")
+    close = parser.add_argument_group("for an existing installation").add_argument
+    close("--tls", action="store_true", help="switch the API to TLS; every proxy needs a new configuration")
+    close("--drop-password-table", action="store_true", help="drop meta.replication")
+    close("--drop-open-account", action="store_true", help="drop haproxy@%%")
     answer = parser.add_argument_group("answers to its questions").add_argument
     answer(
         "--on-last-replica-lost",

@@ -15,13 +15,15 @@ from api.cli.setup.exempt_accounts import Revokes
 from api.cli.setup.options import Options
 from api.cli.setup.replica_checks import refuse_harm
 from api.cli.setup.terminal import SetupError, ask, ask_secret, confirm, has_terminal, say
-from services.config import settings_for
+from api.cli.setup.weak_spots import WeakSpots
+from services.config import Settings, settings_for
 from services.config.files import read_text
 from services.inspection.setup_survey import SetupPlan, read_setup_plan
 from services.model.plurals import name_list
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.setup import costs
-from services.planning.setup.model import Action, Need, SetupStep
+from services.planning.setup.configuration import account_step
+from services.planning.setup.model import Need, SetupStep
 from services.planning.setup.unattended import count_runnable, reversals, split_by_server
 
 _BY_HAND = "`orchestray check` says what can be done by hand"
@@ -33,6 +35,7 @@ class Proposal:
     alias: str
     account: NodeAccount
     plan: SetupPlan
+    weak_spots: WeakSpots
     steps: list[SetupStep]
     """The plan's steps, with one server each."""
     count: int = 0
@@ -67,8 +70,10 @@ def propose(
             plan = _read_plan(found, alias, account, config, options)
     revokes = Revokes(found, admin, account.user, options)
     unanswered += revokes.ask(may_ask=may_ask)
-    steps = split_by_server([*revokes.steps(), *account.steps(), *plan.steps])
-    steps = _own_steps(steps, found, admin, options)
+    settings = settings_for(config.loaded().settings, found.cluster.name, alias)
+    weak_spots = WeakSpots(found, admin, settings, options)
+    steps = split_by_server([*revokes.steps(), *account.steps(), *plan.steps, *weak_spots.steps()])
+    steps = [*_new_password(settings, options), *_without_pauses(steps, found)]
     _refuse_gtids_for_strangers(found, steps)
     if (
         may_ask
@@ -78,30 +83,29 @@ def propose(
         options.gtid_workload_tested = _ask_for_workload(plan)
     count = count_runnable(steps, has_tested_workload=options.gtid_workload_tested, is_node_running=has_node)
     refuse_harm(found, steps[:count], admin, config.loaded().settings)
-    proposal = Proposal(found, alias, account, plan, steps, count, unanswered=unanswered)
+    proposal = Proposal(found, alias, account, plan, weak_spots, steps, count, unanswered=unanswered)
     unanswered += _ask_for_replicas(steps[:count], options, may_ask=may_ask)
     if any(step.need is Need.REPLICATION_PASSWORD for step in steps[:count]):
         unanswered += _ask_for_password(proposal, admin, options, may_ask=may_ask)
     return proposal
 
 
-def _own_steps(
-    steps: list[SetupStep], found: FoundCluster, admin: Administrator, options: Options
-) -> list[SetupStep]:
-    """Leave out the precautions that would pause commits, and store a password only if it is new."""
+def _without_pauses(steps: list[SetupStep], found: FoundCluster) -> list[SetupStep]:
+    """Leave out the precautions that would pause commits."""
     acknowledging = [server.key for server in found.servers if server.is_replica and is_acknowledging(server)]
-    if found.master.semi_sync_master_enabled and len(acknowledging) <= found.master.required_ack_count:
-        steps = [
-            step
-            for step in steps
-            if not (step.is_optional and step.servers[0] in acknowledging and reversals(step.lines))
-        ]
-    if (stored := ReplicationAccount(found, admin).password_in_table()) is None:
+    if not found.master.semi_sync_master_enabled or len(acknowledging) > found.master.required_ack_count:
         return steps
-    steps = [step for step in steps if step.need is not Need.REPLICATION_PASSWORD]
-    if options.replication_password_file is None or _password_in(options.replication_password_file) == stored:
-        return steps
-    return [SetupStep(Action.MANUAL, "", (found.master.key,), need=Need.REPLICATION_PASSWORD), *steps]
+    return [
+        step
+        for step in steps
+        if not (step.is_optional and step.servers[0] in acknowledging and reversals(step.lines))
+    ]
+
+
+def _new_password(settings: Settings, options: Options) -> Iterator[SetupStep]:
+    file = options.replication_password_file
+    if settings.ReplicationUser and file and _password_in(file) != settings.ReplicationPassword.reveal():
+        yield account_step(settings.ReplicationUser)
 
 
 def _password_in(file: Path) -> str:
@@ -189,7 +193,7 @@ def _ask_for_password(
     account = ReplicationAccount(proposal.found, admin)
     if options.replication_password_file is not None:
         password = _password_in(options.replication_password_file)
-    elif not (password := account.stored_password()):
+    elif not (password := account.password_in_table() or account.stored_password()):
         if not may_ask:
             yield f"--replication-password-file FILE, with the password of {account.user}"
             return

@@ -98,7 +98,7 @@ class _Replica:
                 "can log in only while its source has the password cached: stop its IO thread, set "
                 "GET_SOURCE_PUBLIC_KEY = 1 or SOURCE_SSL = 1 in its channel, and start the thread"
             )
-        stored = self._read_own(dialect.stored_credentials_query)
+        stored = self._admin.read_secret(self._replica.key, dialect.stored_credentials_query)
         is_testable = [(row["host"], row["tls"]) for row in accounts] in ([("%", "")], [("%", "ANY")])
         if stored and is_testable and asyncio.run(self._is_refused(stored[0])):
             yield f"has a password that {self._source.key} refuses: {unstored_login_advice(replica).fix}"

@@ -8,15 +8,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from api.cli.certificates import CA, CERTIFICATE, KEY
 from api.cli.check import step_lines
 from api.cli.check_report import step_to_wire
 from api.cli.client.endpoint import PACKAGED_CONFIG
+from api.cli.setup.api_tls import lacks_certificate
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.node_keys import is_agent_listening, is_api_local
 from api.cli.setup.option_folder import OptionFolder
 from api.cli.setup.options import NO_ADMINISTRATORS, Options
 from api.cli.setup.planning import Proposal
 from api.cli.setup.terminal import say
+from api.cli.setup.weak_spots import PROXIES_FOLLOW
 from services.config import Settings, changed_keys, needs_restart, settings_for
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list, pluralize
@@ -25,6 +28,7 @@ from services.planning.setup import costs
 from services.planning.setup.configuration import REBUILD_SCRIPT, rebuild_script_steps
 from services.planning.setup.model import Action, Need, SetupStep, merge_steps
 from services.planning.setup.option_files import place_of
+from services.planning.setup.proxy_account import LOOPBACK_NETWORKS
 
 _FILE_ACTIONS = (Action.OPTIONS, Action.REMOVE_OPTIONS)
 
@@ -38,8 +42,14 @@ def print_plan(proposal: Proposal, config: ConfigFile, folder: OptionFolder) -> 
     if config.new_secrets:
         text = f"save {' and '.join(config.new_secrets)} in {config.secrets_path}"
         first.append(SetupStep(Action.MANUAL, text))
+    if lacks_certificate(config):
+        first.append(
+            SetupStep(Action.MANUAL, f"create a CA and the API's certificate in {config.path.parent}")
+        )
     if lines := tuple(config.additions()):
         cost = "a node with this configuration replaces the master if it fails"
+        if config.existed and '"UseSSL": true' in lines:
+            cost += f"; with TLS, {PROXIES_FOLLOW}, or it stops following failovers"
         if any('"OnLastReplicaLost": "continue"' in line for line in lines):
             cost += f"; {costs.OF_KEY['OnLastReplicaLost']}"
         first.append(SetupStep(Action.CONFIGURATION, f"add to {config.path}", lines=lines, cost=cost))
@@ -61,10 +71,13 @@ def print_plan(proposal: Proposal, config: ConfigFile, folder: OptionFolder) -> 
 def _as_proposed(step: SetupStep) -> SetupStep:
     """Reword the steps that ``check`` addresses to a person."""
     text, lines = step.text, step.lines
-    if step.action is Action.CONFIGURATION:
+    if step.need is Need.REPLICATION_PASSWORD:
+        text, lines = (
+            "save the replication password with the node's secrets, for this cluster's ClusterSettings",
+            (),
+        )
+    elif step.action is Action.CONFIGURATION:
         text = "add to this cluster's ClusterSettings"
-    elif step.need is Need.REPLICATION_PASSWORD:
-        text = "store the replication password"
     elif step.action is Action.OPTIONS:
         text, lines = "write to the option file that you will install", lines[1:]
     elif step.action is Action.REMOVE_OPTIONS:
@@ -106,13 +119,23 @@ class Remainder:
             step for step in self._proposal.steps if step.need is Need.PERSON_LATER and not step.lines
         )
 
+    @property
+    def _config_option(self) -> str:
+        """The option with which the client finds a login or a certificate."""
+        is_needed = self._settings.has_authentication or self._settings.UseSSL
+        path = self._config.path
+        return f" --config {shlex.quote(str(path))}" if is_needed and path != PACKAGED_CONFIG else ""
+
+    def offers(self) -> list[SetupStep]:
+        return [self._again(offer.text, offer.flag) for offer in self._proposal.weak_spots.offers()]
+
     def _node(self, running: Settings | None) -> Iterator[SetupStep]:
         settings, is_packaged = self._config.loaded().settings, self._config.path == PACKAGED_CONFIG
-        if self._options.proxy and running is None and not self._config.existed:
-            load = f"set -a; . {shlex.quote(str(self._config.secrets_path))}"
-            login = 'ORCHESTRATOR_AUTH_USER=dba ORCHESTRATOR_AUTH_PASSWORD="$ORCHESTRAY_API_PASSWORD"'
+        if self._options.tls and (settings.RaftEnabled or not settings.uses_sqlite):
             yield SetupStep(
-                Action.MANUAL, "give `show` and the other commands the API's login", lines=(load, login)
+                Action.MANUAL,
+                f"give every other node the same TLS keys, and the files {CA}, {CERTIFICATE} and {KEY}. They "
+                "must name it: see `orchestray certificates --help`",
             )
         if running is None:
             serve = f"orchestray serve --config {shlex.quote(str(self._config.path))}"
@@ -120,11 +143,13 @@ class Remainder:
             yield SetupStep(
                 Action.MANUAL,
                 "start the node, and repeat `show` until it says OK",
-                lines=(start, "orchestray show"),
+                lines=(start, f"orchestray show{self._config_option}"),
             )
         elif verb := self._refresh(running, settings):
             others = (
-                "" if settings.uses_sqlite and not settings.RaftEnabled else "; add the keys on every node"
+                ""
+                if settings.uses_sqlite and not settings.RaftEnabled
+                else "; add the keys and secrets on every node"
             )
             yield SetupStep(
                 Action.MANUAL, f"{verb} the node{others}", lines=(f"systemctl {verb} orchestray",)
@@ -171,17 +196,24 @@ class Remainder:
         words += (word for host in options.not_a_server for word in ("--not-a-server", host))
         if options.administrators is not None:
             words += ["--administrators", ",".join(options.administrators) or NO_ADMINISTRATORS]
+        words += (word for network in options.proxy for word in ("--proxy", network))
         words += ["--no-haproxy"] if options.no_haproxy else []
         words += ["--manual-semi-sync"] if options.manual_semi_sync else []
         return SetupStep(Action.MANUAL, text, lines=(shlex.join([*words, *flags]),))
 
     def _haproxy(self) -> SetupStep:
+        flags = self._config_option + (
+            " --login-check" if self._proposal.weak_spots.has_proxy_accounts else ""
+        )
         command = (
-            f"orchestray template haproxy --cluster {shlex.quote(self._proposal.alias)} >new.cfg && "
+            f"orchestray template haproxy --cluster {shlex.quote(self._proposal.alias)}{flags} >new.cfg && "
             "mv new.cfg /etc/haproxy/haproxy.cfg && systemctl reload haproxy"
         )
         text = "route the clients through HAProxy's port 3306. This replaces its configuration, so repeat "
-        return SetupStep(Action.MANUAL, f"{text}--cluster for any other cluster", lines=(command,))
+        text += "--cluster for any other cluster"
+        if self._settings.HAProxyAgentAllowedNetworks == LOOPBACK_NETWORKS:
+            text += ". First name each proxy's host with --proxy, since a node answers only its own host"
+        return SetupStep(Action.MANUAL, text, lines=(command,))
 
     def _rolling_restart(self) -> str:
         service = "mariadb" if self._proposal.found.master.is_mariadb else "mysql"
@@ -203,7 +235,7 @@ def print_survival(report: dict[str, Any], settings: Settings, *, is_lossless: b
         say(f"{subject} cluster survives the loss of its master with every acknowledged write.")
         if settings.OnLastReplicaLost == "continue":
             say("Without a replica, writes continue unprotected, and there is no automatic failover.")
-    if not (settings.has_authentication or is_api_local(settings)):
+    if settings.AuthenticationMethod == "none" and not is_api_local(settings):
         say("Other hosts can read this configuration's API: set a password (docs/deploy/security.md).")
     if settings.uses_sqlite and not settings.RaftEnabled:
         say("Nothing is recovered while this host is down: docs/deploy/raft.md adds nodes.")

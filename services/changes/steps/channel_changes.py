@@ -44,6 +44,7 @@ async def set_delay(step: Step, env: Environment) -> None:
 @implements(StepKind.SET_ACCOUNT)
 async def set_account(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
+    session.require_privacy()
     account = await env.replication_account(session)
     if account is None:
         raise StepFailedError(step, NO_ACCOUNT.format(source=step.instance))

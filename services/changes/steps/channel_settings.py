@@ -116,6 +116,8 @@ async def change_channel(
     step: Step, session: FencedSession, options: Mapping[str, str], *, then: Sequence[str] = ()
 ) -> None:
     change = session.dialect.change_options(options)
+    if "PASSWORD" in options:
+        session.require_privacy()
     with secret_statement() if "PASSWORD" in options else contextlib.nullcontext():
         await session.act(change, *then, step=str(step.number))
 

@@ -67,6 +67,7 @@ async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> No
 
 async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: InstanceKey) -> ChannelTemplate:
     """Return a channel template for ``to``, copied from ``model``. It is cached in case ``model`` fails."""
+    (await env.sessions.on(to)).require_privacy()  # a plan's preflight then refuses, before any change
     template = env.state.channels.get(to)
     if template is None:
         theirs, ours = await env.sessions.on(model), await env.sessions.on(to)

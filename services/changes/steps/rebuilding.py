@@ -154,6 +154,7 @@ async def copy_data(step: Step, env: Environment) -> None:
 
 async def _clone(step: Step, env: Environment) -> None:
     session, donor, number = await env.sessions.on(step.instance), step.source, str(step.number)
+    session.require_privacy()
     await arrange_read_only_start(session, step=number)
     (clock,) = await session.act(
         f"SET GLOBAL clone_valid_donor_list = {quoted_text(f'{donor},{_RESTART_MARKER}')}",

@@ -13,7 +13,7 @@ from services.mysql.session import FencedSession
 NO_ACCOUNT = (
     "the replication account is unknown: let orchestray's account read it on {source} (GRANT SELECT "
     "ON mysql.slave_master_info; MySQL 5.7 fills that table only with master_info_repository = TABLE), or "
-    "set ReplicationCredentialsQuery, which MariaDB always needs"
+    "set ReplicationUser and ReplicationPassword, which MariaDB always needs"
 )
 
 
@@ -49,13 +49,14 @@ async def read_account(session: FencedSession, query: str = "") -> ReplicationAc
 
     Without ``query``, the account is read from mysql.slave_master_info, which MariaDB does not have.
     """
+    if not (query or session.dialect.stored_credentials_query):
+        return None
+    session.require_privacy()
     if query:
         with secret_statement():
             rows = await session.read_user_query(query)
         values = [str(value or "") for value in decoded_values(rows[0])] if rows else []
         return ReplicationAccount(*values[:5]) if len(values) > 1 and values[0] else None
-    if not session.dialect.stored_credentials_query:
-        return None
     try:
         rows = await session.read(session.dialect.stored_credentials_query)
     except StatementError:  # no SELECT privilege on the table

@@ -15,6 +15,8 @@ _OFFSETS = {"writer": 0, "reader": 3, "binlog": 4}
 _OWN_PORTS = (3303, 3305, 3308)
 _MAX_PORT = 65535
 _WRITER_CHECK = re.compile(r"    # The cut-off rule.*?(    default-server )check .*?(?=disabled )", re.DOTALL)
+_UNPRIVILEGED = "    user haproxy\n    group haproxy\n"
+"""The packages drop root only through the file that a filled template replaces."""
 _RESOLVING = " init-addr libc,none"
 """A name that does not resolve then disables its server, instead of keeping HAProxy from starting."""
 
@@ -41,7 +43,7 @@ def fill_template(template: str, clusters: Sequence[ProxiedCluster], nodes: Sequ
     _check_ports(clusters)
     _header, *before, writer, reader, binlog, servers, successor, check, agent, pause = _sections(template)
     sections = ["# Printed by `orchestray template haproxy --cluster`. Print it again when servers change."]
-    sections += before
+    sections += (text.replace("\nglobal\n", f"\nglobal\n{_UNPRIVILEGED}") for text in before)
     for name, cluster in zip(_unique_names(cluster.alias for cluster in clusters), clusters, strict=True):
         for role, section in zip(_OFFSETS, (writer, reader, binlog), strict=True):
             sections.append(_listener(section.replace("orders-", f"{name}-"), role, cluster))

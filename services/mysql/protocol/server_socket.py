@@ -6,9 +6,12 @@ import asyncio
 import contextlib
 import ipaddress
 import os
+import re
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+
+from pymysql.constants import CLIENT
 
 from services.host import round_trips
 from services.host.lookups import Lookups
@@ -19,7 +22,9 @@ from services.model.keys import InstanceKey
 from services.mysql.errors import ConnectError
 
 _Addresses = list[tuple[socket.AddressFamily, Any]]
-_GREETING_PEEK_BYTES = 64
+_GREETING_PEEK_BYTES = 256
+_TLS_CAPABILITY = re.compile(rb".{5}[^\0]*\0.{14}(.)", re.DOTALL)
+"""The second byte of the capabilities, after the version, the thread id, the salt and a filler."""
 _GREETING_VERSIONS = (0x09, 0x0A, 0xFF)  # protocol 9, 10, or an error packet
 
 
@@ -138,8 +143,8 @@ async def _try_connect(raw: socket.socket, address: Any) -> tuple[CheckOutcome, 
     return None
 
 
-async def await_greeting(key: InstanceKey, raw: socket.socket, deadline: float, timeout: float) -> None:
-    """Wait for the server's first bytes, and check without consuming them that they are a MySQL greeting."""
+async def await_greeting(key: InstanceKey, raw: socket.socket, deadline: float, timeout: float) -> bool:
+    """Wait for a MySQL greeting, without consuming it. Return False if it shows that TLS is not offered."""
     loop = asyncio.get_running_loop()
     readable: asyncio.Future[None] = loop.create_future()
     fd = raw.fileno()
@@ -165,6 +170,8 @@ async def await_greeting(key: InstanceKey, raw: socket.socket, deadline: float, 
     if len(first) >= 5 and (first[3] != 0 or first[4] not in _GREETING_VERSIONS):
         kind = "it speaks HTTP" if first.startswith(b"HTTP/") else f"its greeting starts with {first[:16]!r}"
         raise ConnectError(key, CheckOutcome.NOT_MYSQL, f"this is not a MySQL server: {kind}")
+    capabilities = _TLS_CAPABILITY.match(first)
+    return capabilities is None or bool(capabilities[1][0] << 8 & CLIENT.SSL)
 
 
 async def speaks_http(key: InstanceKey, networks: tuple[str, ...], *, timeout: float) -> bool:

@@ -62,7 +62,7 @@ class TakeoverPolicy:
     promotion: PromotionPolicy = field(default_factory=PromotionPolicy)
     replication: ReplicationPolicy = field(default_factory=ReplicationPolicy)
     queries_account: bool = True
-    """Whether ``ReplicationCredentialsQuery`` is configured."""
+    """Whether ``ReplicationUser`` or ``ReplicationCredentialsQuery`` is configured."""
     may_choose: bool = False
     """Whether to choose among several replicas when the request does not name one."""
     forced: bool = False
@@ -152,7 +152,7 @@ def _why_cannot_demote(master: Instance, instances: Sequence[Instance], policy: 
     if master.is_mariadb and not master.is_replica and not policy.queries_account:
         return (
             f"{master.key} could not replicate from the new master, because MariaDB does not store the "
-            f"replication account in a table: {credentials_fix(master, instances)}"
+            f"replication account in a table: {credentials_fix(instances)}"
         )
     return ""
 

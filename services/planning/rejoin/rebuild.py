@@ -147,7 +147,8 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
     extra = extra_transactions(target, master)
     account = (
         f"during the copy, the replication account of {target.key} is kept only in the leader's memory: if "
-        "the rebuild fails or the leader changes, set ReplicationCredentialsQuery and rebuild it again"
+        "the rebuild fails or the leader changes, set ReplicationUser and ReplicationPassword, and "
+        "rebuild it again"
     )
     return Plan(
         name=REBUILD,

@@ -53,7 +53,7 @@ class UnknownAccountError(MoveRefusedError):
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RejoinRules:
     queries_account: bool
-    """Whether ``ReplicationCredentialsQuery`` is configured."""
+    """Whether ``ReplicationUser`` or ``ReplicationCredentialsQuery`` is configured."""
     is_managed: bool = False
     """Whether a durability policy enables semi-sync after the server has caught up."""
     may_continue: bool = False
@@ -252,8 +252,7 @@ def _channel_template(
             return old
         why = "MariaDB has no table for it" if old.is_mariadb else f"{new.key} has no reachable replica"
         raise UnknownAccountError(
-            f"the replication account for {old.key} is unknown, because {why}: "
-            f"{credentials_fix(new, servers)}"
+            f"the replication account for {old.key} is unknown, because {why}: {credentials_fix(servers)}"
         )
     return max(by_gtid, key=lambda replica: replica.semi_sync_replica_enabled, default=new)
 

@@ -10,12 +10,7 @@ from typing import Any
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.model.versions import Version
-from services.planning.credentials import (
-    CREDENTIALS_QUERY,
-    CREDENTIALS_TABLE,
-    row_statement,
-    table_statements,
-)
+from services.planning.credentials import CREDENTIALS_QUERY, account_keys, replication_user
 from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, ServerSetup, SetupGoal, SetupStep
 
@@ -59,8 +54,9 @@ def missing_keys(master: Instance, replicas: Sequence[Instance], goal: SetupGoal
         keys["RejoinByRewind"] = True
     if "RecoveryPeriodBlockMinutes" not in goal.given_keys:
         keys["RecoveryPeriodBlockSeconds"] = 60
-    if master.is_mariadb or len(replicas) == 1:  # the survivor of a pair has no replica to copy from
-        keys["ReplicationCredentialsQuery"] = CREDENTIALS_QUERY
+    # The survivor of a pair has no replica to copy from.
+    if (master.is_mariadb or len(replicas) == 1) and "ReplicationCredentialsQuery" not in goal.given_keys:
+        keys["ReplicationUser"] = replication_user(replicas)
     if keys.keys() - goal.given_keys:  # alone, it is no reason for a plan: a takeover names it when needed
         keys["CloseConnectionsAfterTakeover"] = True
     return {name: value for name, value in keys.items() if name not in goal.given_keys}
@@ -77,22 +73,20 @@ def configuration_steps(keys: Mapping[str, Any], text: str, *first_costs: str) -
 def credentials_steps(
     master: ServerSetup, replicas: Sequence[ServerSetup], goal: SetupGoal, keys: Mapping[str, Any]
 ) -> Iterator[SetupStep]:
-    """Yield the steps for the credentials table, also if the key was set for another cluster's sake."""
-    name = "ReplicationCredentialsQuery"
-    if keys.get(name, goal.credentials_query) == CREDENTIALS_QUERY and not master.has_credentials_row:
-        statements = table_statements(master.account)
-        text = "create a table for the replication account, which takeovers and rejoins need"
-        yield from master.sql(text, master.unlocked(statements), costs.CREDENTIALS)
-        insert = row_statement(replica.instance for replica in replicas)
-        text = "run this with the replication account's password in place of PASSWORD"
-        lines = tuple(f"{statement};" for statement in master.unlocked([insert]))
-        yield SetupStep(Action.MANUAL, text, (master.instance.key,), lines, need=Need.REPLICATION_PASSWORD)
-    if name in keys:
-        text = (
-            f"add to the configuration once every cluster has the table {CREDENTIALS_TABLE}, or else to this "
-            f"cluster's ClusterSettings, {_RELOAD}"
-        )
-        yield SetupStep(Action.CONFIGURATION, text, lines=_json_lines({name: keys[name]}))
+    """Yield the step for the replication account, also if a query was set for another cluster's sake."""
+    lacks_row = goal.credentials_query == CREDENTIALS_QUERY and not master.has_credentials_row
+    if "ReplicationUser" in keys or lacks_row:
+        yield account_step(replication_user(replica.instance for replica in replicas))
+
+
+def account_step(user: str) -> SetupStep:
+    text = (
+        "takeovers and rejoins need the replication account, with its password or a ${VARIABLE} in place of "
+        f"PASSWORD: add to this cluster's ClusterSettings, {_RELOAD}"
+    )
+    return SetupStep(
+        Action.CONFIGURATION, text, lines=_json_lines(account_keys(user)), need=Need.REPLICATION_PASSWORD
+    )
 
 
 def rebuild_script_steps(keys: Mapping[str, Any], servers: Sequence[ServerSetup]) -> Iterator[SetupStep]:

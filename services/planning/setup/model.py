@@ -72,6 +72,7 @@ class SetupGoal:
     rejoin_policy: str = "none"
     has_rebuild_processes: bool = False
     credentials_query: str = ""
+    """It is empty if ``ReplicationUser`` overrides it."""
     given_keys: frozenset[str] = frozenset()
     """The keys that the operator has set. A plan never changes them."""
     is_manual: bool = False
@@ -93,7 +94,8 @@ class ServerSetup:
     account: str = ""
     """The quoted name of orchestray's account."""
     has_credentials_row: bool = False
-    """Whether that account can read a row from the recommended credentials table."""
+    """Whether that account can read a row with `CREDENTIALS_QUERY`, and that query is in use."""
+    tls_failure: str = ""
     connect_retry: int | None = None
     """The seconds between a replica's attempts to reconnect."""
     retry_count: int | None = None

@@ -142,7 +142,7 @@ class _Planner:
     def _other_keys(self) -> Iterator[SetupStep]:
         yield from credentials_steps(self._master, self._replicas, self._goal, self._keys)
         yield from rebuild_script_steps(self._keys, self._servers)
-        earlier = {"ReplicationCredentialsQuery", *(["OnLastReplicaLost"] if self._goal.is_managed else [])}
+        earlier = {"ReplicationUser", *(["OnLastReplicaLost"] if self._goal.is_managed else [])}
         keys = {name: value for name, value in self._keys.items() if name not in earlier}
         text, prices = "complete the recommended setup", []
         if self._adds_policy:

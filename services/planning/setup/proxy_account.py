@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from ipaddress import IPv4Network, IPv6Network, ip_network
 
 from services.model.instance import Instance
 from services.model.versions import Version
@@ -11,6 +13,8 @@ from services.planning.setup import costs
 from services.planning.setup.model import ServerSetup, SetupStep
 
 CHECK_USER = "haproxy"
+LOOPBACK_NETWORKS = ("127.0.0.0/8", "::1/128")
+"""They let the node's own host ask the agent. That host does not reach the servers from these addresses."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,8 +26,8 @@ class LoginRules:
     has_password_policy: bool
     delays_failed_logins: bool
     """Whether ``connection_control`` is loaded."""
-    has_check_user: bool | None
-    """None if orchestray's account may not list the user names."""
+    check_hosts: tuple[str, ...] | None
+    """The hosts of the check's accounts, or None if orchestray's account may not list them."""
 
 
 def uses_sha2_check(versions: Iterable[str]) -> bool:
@@ -35,25 +39,43 @@ def uses_sha2_check(versions: Iterable[str]) -> bool:
     )
 
 
-def create_check_user(*, uses_sha2: bool) -> str:
+def create_check_user(host: str, *, uses_sha2: bool) -> str:
     plugin = " IDENTIFIED WITH caching_sha2_password BY ''" if uses_sha2 else ""
-    return f"CREATE USER IF NOT EXISTS '{CHECK_USER}'@'%'{plugin} PASSWORD EXPIRE NEVER"
+    return f"CREATE USER IF NOT EXISTS '{CHECK_USER}'@'{host}'{plugin} PASSWORD EXPIRE NEVER"
 
 
-def check_account_steps(master: ServerSetup, servers: Sequence[LoginRules]) -> list[SetupStep]:
-    """Return the step that creates the account, unless it exists or a server would refuse it.
+def check_account_steps(
+    master: ServerSetup, servers: Sequence[LoginRules], proxies: Iterable[str]
+) -> list[SetupStep]:
+    """Return the step that creates an account for each network of proxies, unless a server would refuse it.
 
     ``servers`` must be the whole cluster: a password policy on a replica would stop its SQL thread.
     """
     own = next(server for server in servers if server.instance.key == master.instance.key)
-    if own.has_check_user or any(server.requires_tls or server.has_password_policy for server in servers):
+    networks = (ip_network(text, strict=False) for text in proxies if text not in LOOPBACK_NETWORKS)
+    hosts = [host for host in dict.fromkeys(map(_account_host, networks)) if host and not _exists(host, own)]
+    if not hosts or any(server.requires_tls or server.has_password_policy for server in servers):
         return []
-    statements = [create_check_user(uses_sha2=uses_sha2_check(server.instance.version for server in servers))]
+    uses_sha2 = uses_sha2_check(server.instance.version for server in servers)
+    statements = [create_check_user(host, uses_sha2=uses_sha2) for host in hosts]
     text = "create the account for HAProxy's login check, unless the proxies have one already"
-    if own.has_check_user is None:
+    if own.check_hosts is None:
         # A refused login does not show whether the account exists, so the step could recur forever.
         if not master.account or any(server.instance.account != master.account for server in servers):
             return []  # the GRANT would stop a replica that lacks the grantee
-        statements.append(f"GRANT SELECT (User) ON mysql.user TO {master.account}")
+        statements.append(f"GRANT SELECT (User, Host) ON mysql.user TO {master.account}")
         text += ", and let orchestray see that it exists"
     return master.sql(text, master.unlocked(statements), costs.CHECK_ACCOUNT)
+
+
+def _account_host(network: IPv4Network | IPv6Network) -> str:
+    """Return "" for all addresses, and for an IPv6 network, which an account cannot name."""
+    if network.num_addresses == 1:
+        return str(network.network_address)
+    return network.with_netmask if network.version == 4 and network.prefixlen else ""
+
+
+def _exists(host: str, server: LoginRules) -> bool:
+    """An account for all hosts does not count, since it should be dropped."""
+    patterns = (known.replace("%", "*") for known in server.check_hosts or () if known != "%")
+    return any(fnmatchcase(host, pattern) for pattern in patterns)

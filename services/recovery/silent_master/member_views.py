@@ -31,7 +31,7 @@ from services.host.tasks import TaskSet
 from services.model.advice import Advice
 from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
-from services.policies.polling import login
+from services.policies.logins import polling_login
 from services.recovery.silent_master.own_view import (
     REPLICAS_MAX,
     check_master,
@@ -218,7 +218,7 @@ class FailureQuorum:
             await self._ask_members(encode_quorum_query(master, replicas), _ASK_SECONDS_MAX, on_reply)
 
         async def check_locally() -> None:
-            add(self._own, await check_master(master, replicas, login(self._settings())))
+            add(self._own, await check_master(master, replicas, polling_login(self._settings())))
 
         asking: asyncio.Future[Any] = asyncio.gather(query_others(), check_locally())
         deciding: asyncio.Future[Any] = asyncio.ensure_future(settled.wait())

@@ -37,7 +37,7 @@ from services.mysql.protocol.admin_port import AdminPort
 from services.planning.failover.witness import Witness, choose_witnesses
 from services.planning.semi_sync.waiting_commits import is_widening_due
 from services.policies.analysis import durability_policy
-from services.policies.polling import login
+from services.policies.logins import polling_login
 from services.recovery.silent_master.signs_of_life import TrafficMonitor, has_waiting_commits, is_responding
 from services.store.errors import StoreError
 from services.store.store import Store
@@ -200,7 +200,7 @@ class SilentMasterWatch:
         self._is_confirmed, self._was_alive = False, True
 
     async def _read_traffic(self, replica: Instance) -> None:
-        with contextlib.closing(TrafficMonitor(replica, login(self._settings))) as traffic:
+        with contextlib.closing(TrafficMonitor(replica, polling_login(self._settings))) as traffic:
             while True:
                 if await traffic.has_advanced():
                     self._record_sign_of_life(f"{replica.key} is receiving data from it")
@@ -212,7 +212,7 @@ class SilentMasterWatch:
         end = time.monotonic() + _WIDENING_SECONDS
         while time.monotonic() < end:
             try:
-                if self._awaits_widening() and await has_waiting_commits(port, login(self._settings)):
+                if self._awaits_widening() and await has_waiting_commits(port, polling_login(self._settings)):
                     self._record_sign_of_life("its admin port shows commits that wait for a replica")
             except MySQLError:
                 await asyncio.sleep(_ADMIN_RETRY_SECONDS)
@@ -240,7 +240,9 @@ class SilentMasterWatch:
     async def _connect(self, began: float) -> None:
         self._connects.append(began)
         try:
-            if await is_responding(self.master.key, login(self._settings), timeout=2 * self._heartbeat):
+            if await is_responding(
+                self.master.key, polling_login(self._settings), timeout=2 * self._heartbeat
+            ):
                 self._record_sign_of_life("it accepts connections")
         finally:
             self._connects.remove(began)
@@ -248,7 +250,7 @@ class SilentMasterWatch:
     async def _try_admin_port(self) -> None:
         if (port := AdminPort.of(self.master)) is not None and not self._admin_greeting.is_set():
             with contextlib.suppress(ConnectError):  # the failover reports it
-                (await port.connect(login(self._settings), self._admin_greeting.set)).abort()
+                (await port.connect(polling_login(self._settings), self._admin_greeting.set)).abort()
 
     def _restart_time(self, witness: Witness) -> float:
         connect_seconds = math.ceil(self._wait_seconds)

@@ -39,4 +39,4 @@ def remove_options(server, names) -> None:
 
 
 def with_password(topology, lines) -> list[str]:
-    return [line.replace("'PASSWORD'", f"'{topology.accounts.replication.password}'") for line in lines]
+    return [line.replace('"PASSWORD"', json.dumps(topology.accounts.replication.password)) for line in lines]

@@ -46,7 +46,7 @@ def follow_plan(cluster, plan):
     servers, keys = {str(server.key): server for server in cluster.servers}, {}
     for step in plan:
         if step["Action"] == "configuration":
-            keys |= json.loads(f"{{{''.join(step['Lines'])}}}")
+            keys |= json.loads(f"{{{''.join(with_password(cluster.topology, step['Lines']))}}}")
         for server in map(servers.get, step["Servers"]):
             execute_step(cluster, server, step)
         if cluster.writers:
@@ -60,8 +60,6 @@ def execute_step(cluster, server, step):
         add_options(server, lines)
     elif action == "remove-options":
         remove_options(server, lines)
-    elif action == "manual":
-        server.execute(*with_password(cluster.topology, lines))
     elif action == "await-value":
         cluster.until(lambda: server.query(lines[0])[0]["Value"] == step["Expected"])
     elif action == "await-replication":
@@ -191,7 +189,7 @@ def test_under_a_policy_the_plan_removes_semi_sync_that_a_server_started_with(se
     with ordinary_cluster(server_binary, 2, semi_sync="lossless") as cluster:
         settings = {"DurabilityPolicy": "lossless", "RejoinPolicy": "auto", "RecoveryPeriodBlockSeconds": 600}
         keys = follow_plan(cluster, check_report(cluster, settings, tmp_path)["Plan"])
-        on_mariadb = ["ReplicationCredentialsQuery", "CloseConnectionsAfterTakeover"]
+        on_mariadb = ["ReplicationUser", "ReplicationPassword", "CloseConnectionsAfterTakeover"]
         assert list(keys) == (on_mariadb if cluster.is_mariadb else [])
         for server in cluster.servers:
             assert not SEMI_SYNC_SWITCH.search(server.configuration_file.read_text())

@@ -26,8 +26,8 @@ def follow_plan(report, topology, client):
     servers, keys = {str(server.key): server for server in topology.servers}, {}
     for names, text, block in STEP.findall(report):
         assert "orchestray -c" not in block, "client commands need a running node"
-        keys |= json.loads(f"{{{block}}}") if "add to the configuration" in text else {}
         lines = with_password(topology, [line.strip() for line in block.splitlines()])
+        keys |= json.loads(f"{{{''.join(lines)}}}") if "ClusterSettings" in text else {}
         for name in filter(None, names.split(", ")):
             execute_step(servers[name], text, lines, client)
             await_writes(client)

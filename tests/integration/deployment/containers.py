@@ -53,9 +53,9 @@ def address_of(container):
     return docker("inspect", "-f", "{{.NetworkSettings.IPAddress}}", container).stdout.strip()
 
 
-def status_of(url):
+def status_of(url, tls=None):
     with suppress(OSError):
-        return http_get(url, 3)[0]
+        return http_get(url, 3, tls=tls)[0]
     return 0
 
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 
 import pytest
 import yaml
 
+from api.cli.certificates import write_certificates
 from services.version import RELEASE
 from tests.integration.deployment.containers import (
     BASE_IMAGE,
@@ -92,7 +94,7 @@ def _docker_options(pod, configuration):
     """Return the options of ``docker run`` that impose the pod's user, restrictions and volumes."""
     (container,), ids = pod["containers"], pod["securityContext"]
     assert container["securityContext"]["readOnlyRootFilesystem"]
-    sources = {"configuration": configuration, "data": "data-orchestray-0"}
+    sources = {"configuration": configuration, "tls": configuration / "tls", "data": "data-orchestray-0"}
     options = ["--read-only", "--cap-drop=ALL", "--security-opt=no-new-privileges", "--hostname=orchestray-0"]
     options += [
         f"--user={ids['runAsUser']}:{ids['runAsGroup']}",
@@ -113,6 +115,11 @@ def test_a_pod_serves_without_a_majority_and_can_be_recovered_alone(tmp_path):
     (container,) = pod["containers"]
     settings = json.loads(manifests["ConfigMap"]["data"]["orchestray.conf.json"])
     tmp_path.chmod(0o755)
+    (tls := tmp_path / "tls").mkdir(0o755)
+    write_certificates(tls, settings["RaftNodes"])
+    (tls / "node.key").chmod(0o644)  # in place of fsGroup
+    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # like the kubelet
+    unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
     memory = container["resources"]["limits"]["memory"].replace("Mi", "m")
 
     def start(members):
@@ -122,7 +129,10 @@ def test_a_pod_serves_without_a_majority_and_can_be_recovered_alone(tmp_path):
         wait_until(lambda: probe("startup") == 200, 30, logs)
 
     def probe(kind):
-        return status_of(f"http://{address_of('pod')}:3000{container[f'{kind}Probe']['httpGet']['path']}")
+        request = container[f"{kind}Probe"]["httpGet"]
+        return status_of(
+            f"{request['scheme'].lower()}://{address_of('pod')}:3000{request['path']}", unverified
+        )
 
     def logs():
         return docker("logs", "pod")
@@ -141,6 +151,7 @@ def test_a_pod_serves_without_a_majority_and_can_be_recovered_alone(tmp_path):
     start(settings["RaftNodes"][:1])
     wait_until(lambda: probe("readiness") == 200, 30, logs)
     docker("exec", "pod", "orchestray", "health", "--ready")
+    docker("exec", "pod", "orchestray", "raft", "status")
     docker("exec", "pod", "orchestray", "backup", "/var/lib/orchestray/backup", *CONFIGURATION)
     stop()
     (tmp_path / "orchestray.conf.json").write_text(json.dumps(settings))

@@ -229,9 +229,10 @@ def test_a_purge_stops_the_node_and_deletes_the_secrets_but_not_the_store(machin
 def test_an_upgrade_restarts_the_head_of_a_ray_cluster(machine):
     output(machine, DEB.install(EARLIER))
     machine.configure()
-    prepare, on_head = documented_blocks("deploy/ray.md", "With systemd")[:2]
+    prepare, certify, on_head = documented_blocks("deploy/ray.md", "With systemd")[:3]
     address = output(machine, "hostname -i").split()[0]
     machine.sh(prepare.replace("TOKEN", "f" * 64).replace("THIS_HOST", address).replace("HEAD_HOST", address))
+    output(machine, certify.replace("HEAD_HOST WORKER_HOSTS", address))
     output(machine, on_head)
     output(machine, DEB.install())
     machine.until(f"{get('api/health')} | grep -F '{RELEASE}+'", 60)

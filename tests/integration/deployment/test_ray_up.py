@@ -9,6 +9,7 @@ import json
 import re
 import secrets
 import shutil
+import ssl
 import subprocess
 import sys
 import sysconfig
@@ -36,7 +37,7 @@ from tests.support.hosts.ssh_hosts import (
     why_no_ssh_hosts,
 )
 from tests.support.mysql.servers import Stage
-from tests.support.nodes.node import http_get, key_of, settings_of
+from tests.support.nodes.node import http_get, key_of, orchestray, settings_of
 from tests.support.paths import ROOT
 from tests.support.waiting import wait_until
 
@@ -173,6 +174,8 @@ def setup(mysqld: Mysqld) -> Iterator[LaunchSetup]:
         (project / "orchestray.conf.json").write_text(json.dumps(settings))
         (launcher.home / ".ray").mkdir()
         (launcher.home / ".ray" / "auth_token").write_text(token)
+        write = orchestray("certificates", str(launcher.home / ".ray" / "orchestray-tls"), HEAD, WORKER)
+        assert write.returncode == 0, write.stderr
         dashboard = f"http://127.0.0.1:{ports['8265']}"
         yield LaunchSetup(launcher, head, worker, project, topology, token, port, dashboard)
 
@@ -218,6 +221,10 @@ def test_ray_up_starts_a_cluster_that_fails_over_and_ray_down_stops_it(setup: La
     assert isinstance(reply, dict)
     nodes = reply["data"]["result"]["result"]
     assert {node["node_ip"] for node in nodes if node["state"] == "ALIVE"} == {HEAD, WORKER}
+
+    # Ray's own port speaks TLS.
+    ray_port = int(re.search(r"--port=(\d+)", (setup.project / "cluster.yaml").read_text())[1])
+    assert "BEGIN CERTIFICATE" in ssl.get_server_certificate((HEAD, ray_port), timeout=10)
 
     # Fail over the master.
     master: MySQLServer = setup.topology.master

@@ -108,13 +108,16 @@ def test_a_bad_configuration_fails_the_start_and_a_missing_leader_does_not():
 def test_the_head_and_worker_units_report_failures_and_survive_a_killed_head():
     head, worker = Machine(), Machine()
     at_head, at_worker = address_of(head.name), address_of(worker.name)
-    prepare, on_head, on_worker = documented_blocks("deploy/ray.md", "With systemd")[:3]
+    prepare, certify, on_head, on_worker = documented_blocks("deploy/ray.md", "With systemd")[:4]
     head.configure(InstancePollSeconds="5s")
     for machine, address in ((head, at_head), (worker, at_worker)):
         script = (
             prepare.replace("TOKEN", "f" * 64).replace("THIS_HOST", address).replace("HEAD_HOST", at_head)
         )
         machine.sh(script)
+    head.sh(certify.replace("HEAD_HOST", at_head).replace("WORKER_HOSTS", at_worker))
+    packed = head.sh("tar -C /etc/orchestray -cz ca.pem node.pem node.key | base64 -w0").stdout
+    worker.sh(f"echo {packed} | base64 -d | tar -C /etc/orchestray -xz")
     assert not head.succeeds(on_head)
     head.sh("systemctl stop orchestray-head")
     head.configure(ListenAddress=":3000")

@@ -6,6 +6,7 @@ import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 
 import pymysql
 import pytest
@@ -74,6 +75,7 @@ def test_writers_follow_a_takeover_and_wait_through_a_crash(cluster, tmp_path):
     first.execute(re.search("CREATE USER IF NOT EXISTS 'haproxy'[^;]*", plan)[0])
     cluster.synchronise()
     with filled_haproxy(cluster.node.url, tmp_path) as proxy:
+        assert Path(f"/proc/{proxy.pid}/status").read_text().partition("Uid:")[2].split()[0] != "0"
         with connect(cluster, proxy.port) as pooled, connect(cluster, first.port) as direct:
             warning = take_over(cluster, first, second)
             assert "1 client connection of" in warning and "CloseConnectionsAfterTakeover" in warning

@@ -83,13 +83,13 @@ def test_no_account_is_planned_if_only_a_replica_would_refuse_it(mysqld, tmp_pat
 def test_the_step_ends_even_if_the_account_exists_with_a_password(make_each_topology, tmp_path):
     topology = make_each_topology(replicas=1)
     master, (replica,) = topology.master, topology.replicas
-    master.execute("CREATE USER haproxy IDENTIFIED BY 'its-own'")
+    master.execute("CREATE USER haproxy@127.0.0.1 IDENTIFIED BY 'its-own'")
     statements = account_statements(topology, tmp_path)
     master.execute(statements[0])  # as if the administrator were interrupted
     assert account_statements(topology, tmp_path) == statements
     master.execute(*statements)
     assert account_statements(topology, tmp_path) == []
-    wait_until(lambda: "(`User`)" in str(replica.query("SHOW GRANTS FOR orchestray")), 10)
+    wait_until(lambda: "`User`" in str(replica.query("SHOW GRANTS FOR orchestray")), 10)
     login = {"user": "haproxy", "password": "its-own", "read_timeout": 10}
     pymysql.connect(host=master.host, port=master.port, **login).close()
 

@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from services.config import load
 from services.config.environment_file import read_environment
 from services.host.ports import free_port
 from tests.integration.api.bare_clusters import STEP, execute_step
@@ -102,7 +103,7 @@ class Person:
         """Return the new flags of the next run, or None if there is none."""
         servers, flags = {str(server.key): server for server in self.topology.servers}, None
         for names, text, block in STEP.findall(
-            re.split("Stopped, because|Left for you|$", output, maxsplit=1)[1]
+            re.split("Stopped, because|Left for you|$", output.partition("Still open")[0], maxsplit=1)[1]
         ):
             lines = [line.strip() for line in block.splitlines()]
             if text.startswith("install the option files"):
@@ -118,6 +119,10 @@ class Person:
         self.config.parent.mkdir(exist_ok=True)
         node = {"BackendDB": "sqlite", "SQLite3DataFile": str(self.folder / "orchestray.db")}
         self.config.write_text(json.dumps(node | {"ListenAddress": f"127.0.0.1:{free_port()}"} | keys))
+
+    def replication_password(self):
+        loaded = load([self.config]).settings
+        return next(iter(loaded.ClusterSettings.values()))["ReplicationPassword"].reveal()
 
     def settings(self):
         return json.loads(self.config.read_text())

@@ -93,9 +93,7 @@ def test_a_password_file_corrects_the_stored_replication_password(tmp_path):
     ):
         person = Person(topology, tmp_path, client)
         person.complete()
-        topology.master.execute("UPDATE meta.replication SET password = 'typo'")
+        secrets, password = person.config.with_name("secrets.env"), topology.accounts.replication.password
+        secrets.write_text(secrets.read_text().replace(password, "mistyped"))
         assert person.run(*person.answers).returncode == 0
-        assert (
-            topology.master.query("SELECT * FROM meta.replication")[0]["password"]
-            == topology.accounts.replication.password
-        )
+        assert person.replication_password() == password and "mistyped" not in secrets.read_text()

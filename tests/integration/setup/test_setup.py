@@ -14,6 +14,7 @@ from services.host.ports import free_port
 from tests.integration.api.bare_clusters import await_replication, bare_cluster, ordinary_cluster
 from tests.integration.setup.person import ADMIN_PASSWORD, Person, assert_refused, at_terminal, run_unlogged
 from tests.support.changes.dba_actions import execute, is_writable
+from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import ORCHESTRAY, orchestray
 from tests.support.waiting import wait_until
@@ -42,7 +43,10 @@ def test_a_pair_is_protected_and_fails_over_with_the_written_configuration(maria
         for file in (person.config, person.config.with_name("secrets.env")):
             assert not file.stat().st_mode & stat.S_IRWXO
         stored = b"".join(person.state()[0].values()).decode()
-        assert ADMIN_PASSWORD not in stored and person.topology.accounts.replication.password not in stored
+        password = person.topology.accounts.replication.password
+        assert ADMIN_PASSWORD not in stored and password not in person.config.read_text()
+        assert person.replication_password() == password
+        assert not master.query("SELECT 1 FROM mysql.user WHERE User = 'haproxy'")
         assert (checked := person.check()).returncode == 0 and "plan:" not in checked.stdout, checked.stdout
         own = {"BackendDB", "SQLite3DataFile", "ListenAddress", "HAProxyAgentAddress"}
         node = make_node({name: value for name, value in settings.items() if name not in own}).start()
@@ -50,6 +54,12 @@ def test_a_pair_is_protected_and_fails_over_with_the_written_configuration(maria
         wait_until(lambda: "lossless" in orchestray("rehearse", "shop", "-U", node.url).stdout, 30)
         master.kill()
         wait_until(lambda: is_writable(replica), 30, lambda: node.log_text)
+        master.start()
+        wait_until(lambda: replicates_from(master, replica), 60, lambda: node.log_text)
+        assert (
+            password
+            not in node.log_text + orchestray("-c", "dump-config", "--config", str(node.config)).stdout
+        )
 
 
 @long
@@ -73,9 +83,7 @@ def test_it_asks_only_what_it_cannot_know_and_then_once_for_the_plan(tmp_path):
         password = topology.accounts.replication.password
         output = at_terminal(words, [*login, (asking, password), ("Carry out this plan?", "y")])
         assert "Left for you" in output and password not in output
-        assert topology.master.query("SELECT * FROM meta.replication") == [
-            {"user": "repl", "password": password}
-        ]
+        assert person.replication_password() == password
 
 
 @long
@@ -144,9 +152,7 @@ def test_a_second_cluster_leaves_the_first_and_the_existing_keys_alone(mysqld, m
         after = second.settings()
         assert after.keys() == before.keys()
         assert after["ClusterSettings"]["alias=main"] == before["ClusterSettings"]["alias=main"]
-        assert {"OnLastReplicaLost", "ReplicationCredentialsQuery"} <= after["ClusterSettings"][
-            "alias=pair"
-        ].keys()
+        assert {"OnLastReplicaLost", "ReplicationPassword"} <= after["ClusterSettings"]["alias=pair"].keys()
         checked = first.check()
         assert checked.returncode == 0 and "plan:" not in checked.stdout, checked.stdout
         assert "cannot read the replication account" not in checked.stdout
@@ -169,21 +175,11 @@ def test_a_running_node_supplies_the_alias_and_is_told_to_restart(mysqld, make_n
 
 
 @long
-def test_a_proxy_on_another_host_gets_an_api_with_a_password(mysqld, tmp_path):
-    with person_with(mysqld, tmp_path, 2) as person:
-        assert person.run("--yes", "--proxy", "192.0.2.7").returncode == 0
-        settings = person.settings()
-        assert (settings["ListenAddress"], settings["AuthenticationMethod"]) == (":3000", "basic")
-        assert settings["HAProxyAgentAllowedNetworks"] == ["192.0.2.7/32"]
-        assert len(set(person.secrets())) == 4
-
-
-@long
 def test_no_log_of_a_server_shows_a_password(server_binary, tmp_path):
     options = {"general-log": "ON", "log-output": "TABLE"}
     with person_with(server_binary, tmp_path, options=options) as person:
         person.complete()
-        node_password = person.secrets()[-1]
+        node_password = person.secrets()[2]
         for server in person.topology.servers:
             statements = str(
                 server.query("SELECT argument FROM mysql.general_log WHERE user_host NOT LIKE 'root%'")

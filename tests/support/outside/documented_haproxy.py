@@ -57,7 +57,8 @@ class HAProxyProcess:
         self.port = port
         self._log = folder / f"{name}.log"
         file = folder / f"{name}.cfg"
-        file.write_text(text)
+        # Only root can change the user.
+        file.write_text(re.sub(r" +(user|group) haproxy\n", "", text) if os.geteuid() else text)
         self._process = spawn(
             [program, "-f", str(file), "-db", *flags], log=self._log, directory=folder, die_with_parent=True
         )

@@ -11,12 +11,16 @@ from tests.support.outside.documented_haproxy import HAProxyProcess
 
 
 def agent_settings():
-    return {"ClusterNameToAlias": {".": "shop"}, "HAProxyAgentAddress": f"127.0.0.1:{free_port()}"}
+    return {
+        "ClusterNameToAlias": {".": "shop"},
+        "HAProxyAgentAddress": f"127.0.0.1:{free_port()}",
+        "HAProxyAgentAllowedNetworks": ["127.0.0.1"],
+    }
 
 
 def create_check_account(cluster):
     master = cluster.master()
-    master.execute(create_check_user(uses_sha2=uses_sha2_check([master.variable("version")])))
+    master.execute(create_check_user("127.0.0.1", uses_sha2=uses_sha2_check([master.variable("version")])))
     cluster.synchronise()
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -64,7 +65,7 @@ class Dba:
             rf"run on ({_ADDRESS}): ((?:{_STATEMENT} ?)+)": self._run_sql,
             r"\bstart (?:it|the servers)\b": self._start,
             r"(?:put|add) (\w+) = (\w+) (?:in|to) its option file": self._edit_option_file,
-            r'set (ReplicationCredentialsQuery) to "([^"]+)"': lambda match: self._configure(*match.groups()),
+            r'add ("ReplicationUser": .+?") to this cluster': self._add_account,
             r"set (RebuildProcesses)": lambda match: self._configure(
                 match[1], [site.install_rebuild_script()]
             ),
@@ -95,6 +96,12 @@ class Dba:
             self._site[self._name(match[1])].execute(*re.findall(_STATEMENT, text), timeout_seconds=30)
         except pymysql.Error as error:
             raise RefusedError(f"{match[0]}: {error}") from None
+
+    def _add_account(self, match: re.Match[str]) -> None:
+        account = self._site.accounts.replication
+        filled = {"USER": account.user, "PASSWORD": account.password}
+        for key, value in json.loads(f"{{{match[1]}}}").items():
+            self._configure(key, filled.get(value, value))
 
     def _start(self, _: re.Match[str]) -> None:
         self._site.boot(self._subject)

@@ -9,13 +9,19 @@ import pytest
 
 from api.cli import orchestrator, serve
 from api.cli.client import main as client
+from api.cli.client.endpoint import find_api
+from api.cli.client.http import parse_endpoint
+from api.cli.client.options import Options
+from services.model.request_errors import OWN_USER_HEADER
 
 
 @pytest.fixture
 def calls(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     calls: list[list[str]] = []
     monkeypatch.setattr(serve, "run", lambda words: calls.append(["serve", *words]) or 0)
-    monkeypatch.setattr(client, "run", lambda words, _commands: calls.append(["client", *words]) or 0)
+    monkeypatch.setattr(
+        client, "run", lambda words, _commands, node: calls.append(["client", *words, node]) or 0
+    )
     monkeypatch.delenv("ORCHESTRATOR_API", raising=False)
     return calls
 
@@ -58,9 +64,8 @@ def test_a_command_is_sent_to_the_node_named_in_the_configuration(
     ]
     assert orchestrator.run(line) == 0
     assert calls[0][:9] == ["client", "-c", "begin-downtime", "-i", "db1:3306", "-u", "1h", "-r", "a b"]
-    environment = orchestrator.os.environ
-    assert environment["ORCHESTRATOR_API"] == "http://127.0.0.1:3017"
-    assert environment["ORCHESTRATOR_AUTH_PASSWORD"] == "secret"
+    api = find_api(Options(node_settings=calls[0][-1]))
+    assert api == parse_endpoint("127.0.0.1:3017", auth="dba:secret", header=f"{OWN_USER_HEADER}: true")
 
 
 @pytest.mark.parametrize(

@@ -108,7 +108,8 @@ def test_haproxy_accepts_several_clusters_with_awkward_names(tmp_path: Path) -> 
     assert _haproxy_complaints(tmp_path / "filled.cfg") == ""
     (tmp_path / "filled.cfg").write_text(without_rule := without_cut_off_rule(text), encoding="utf-8")
     assert _haproxy_complaints(tmp_path / "filled.cfg") == "" and "cut-off" not in without_rule
-    assert "192.0.2" not in text and "$HOME" not in text and "\nglobal\n    hard-stop-after " in text
+    assert "192.0.2" not in text and "$HOME" not in text
+    assert "\nglobal\n    user haproxy\n    group haproxy\n    hard-stop-after " in text
     assert (text.count(b"caching_sha2_password".hex()), text.count(b"haproxy".hex())) == (2, 6)
     assert len(set(re.findall(r"bind :\d+", text))) == 9
 

@@ -59,7 +59,8 @@ from tests.unit.config.helpers import loaded, problem_with, warning_for
         (
             "AuthenticationMethod",
             "ldap",
-            'AuthenticationMethod: "ldap" is not a valid option; use one of "", "basic", "multi", "proxy", '
+            'AuthenticationMethod: "ldap" is not a valid option; use one of "", "none", "basic", "multi", '
+            '"proxy", '
             '"token", "oauth"',
         ),
         ("BackendDB", "postgres", 'BackendDB: "postgres" is not a valid option; use "sqlite" or "mysql"'),

@@ -51,6 +51,7 @@ def test_the_production_configuration_has_no_weakness_and_no_warning():
         ({"AllowCleartextPasswords": True}, ["AllowCleartextPasswords"]),
         ({"MySQLTopologyAllowedNetworks": []}, ["MySQLTopologyAllowedNetworks"]),
         ({"MySQLTopologyAllowedNetworks": ["0.0.0.0/0"]}, ["MySQLTopologyAllowedNetworks"]),
+        ({"HAProxyAgentAllowedNetworks": ["0.0.0.0/0"]}, ["HAProxyAgentAllowedNetworks"]),
         ({"HAProxyAgentAllowedNetworks": []}, ["HAProxyAgentAllowedNetworks"]),
         ({"HAProxyAgentAllowedNetworks": [], "HAProxyAgentAddress": "127.0.0.1:3307"}, []),
         ({"ZkAddress": "zk:2181"}, ["ZkUser"]),

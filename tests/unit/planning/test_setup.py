@@ -72,21 +72,21 @@ def test_the_default_plan_gives_every_server_the_same_options_without_semi_sync(
     assert ("mysql_clone.so" in str(plan)) is (variables is MYSQL)
 
 
-def test_mariadb_gets_the_credentials_table_and_the_script_before_the_keys_that_use_them():
+def test_mariadb_gets_the_replication_account_and_the_script_before_the_keys_that_use_them():
     plan = plain_plan(DEFAULT, MARIADB, replication_user="repl", **ON_MARIADB)
     assert added_keys(plan) == RECOMMENDED | {
-        "ReplicationCredentialsQuery": CREDENTIALS_QUERY,
+        "ReplicationUser": "repl",
+        "ReplicationPassword": "PASSWORD",
         "RebuildProcesses": ["/usr/local/bin/mariadb-rebuild"],
     }
-    assert "GRANT SELECT ON meta.replication TO `o`@`%`" in lines(plan, Action.SQL, "m")
-    assert position(plan, "('repl', 'PASSWORD')") < position(plan, "ReplicationCredentialsQuery")
+    assert position(plan, "ReplicationPassword") < position(plan, "RejoinPolicy")
     assert position(plan, "orchestray template mariadb-rebuild") < position(plan, "RebuildProcesses")
 
 
-def test_a_cluster_gets_the_table_if_the_query_was_set_for_another_cluster():
+def test_a_cluster_gets_the_replication_account_if_the_query_was_set_for_another_cluster():
     given = COMPLETE.given_keys | {"ReplicationCredentialsQuery"}
     goal = replace(COMPLETE, credentials_query=CREDENTIALS_QUERY, given_keys=given)
-    assert "CREATE TABLE" in str(plain_plan(goal))
+    assert "ReplicationPassword" in added_keys(plain_plan(goal))
     assert plain_plan(replace(goal, credentials_query="SELECT * FROM other")) == []
 
 
@@ -98,12 +98,20 @@ def test_a_server_without_clone_or_a_script_is_only_rejoined():
 
 
 @pytest.mark.parametrize(
-    "name", ["RejoinPolicy", "RecoveryPeriodBlockSeconds", "OnLastReplicaLost", "ReplicationCredentialsQuery"]
+    "name",
+    [
+        "RejoinPolicy",
+        "RecoveryPeriodBlockSeconds",
+        "OnLastReplicaLost",
+        "ReplicationCredentialsQuery",
+        "ReplicationUser",
+    ],
 )
 def test_a_key_that_the_operator_has_set_is_not_changed(name):
     everything = added_keys(plain_plan(DEFAULT, names="a"))
     plan = plain_plan(SetupGoal(given_keys=frozenset({name})), names="a")
-    assert everything.keys() - added_keys(plan).keys() - {"RejoinByRewind"} == {name}
+    left_out = {"ReplicationUser", "ReplicationPassword"} if name.startswith("Replication") else {name}
+    assert everything.keys() - added_keys(plan).keys() - {"RejoinByRewind"} == left_out
     assert ("RejoinByRewind" in added_keys(plan)) is (name != "RejoinPolicy")
     assert ("mysql_clone.so" in str(plan)) is (name != "RejoinPolicy")
 

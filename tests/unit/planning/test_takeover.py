@@ -169,7 +169,7 @@ def test_the_master_must_be_up_but_may_be_read_only() -> None:
 def test_mariadb_needs_a_query_for_the_account_before_anything_is_moved() -> None:
     servers = master(version="11.8.3-MariaDB"), healthy_replica("a", version="11.8.3-MariaDB")
     without = TakeoverPolicy(may_choose=True, queries_account=False)
-    assert "set ReplicationCredentialsQuery to" in refusal(*servers, policy=without)
+    assert '"ReplicationPassword": "PASSWORD"' in refusal(*servers, policy=without)
     assert takeover_plan(*servers).successor == key("a")
     assert takeover_plan(master(), healthy_replica("a"), policy=without).successor == key("a"), (
         "MySQL has a table"
