@@ -169,7 +169,13 @@ def _refusal_without_lossless(evidence: Evidence, direct: list[str]) -> Expectat
     received = {name: evidence.unaided[name].received for name in direct if name in evidence.unaided}
     usable = [at for name, at in received.items() if scenario.condition_of(name) not in _CANNOT_HAND_OVER]
     for name, at in received.items():
-        if usable and scenario.condition_of(name) is Condition.SQL_STOPPED and at > max(usable):
+        # A master that has returned has given the others what only this replica had during the failure.
+        was_ahead = scenario.fault is Fault.RESTART_READ_ONLY and name == scenario.ahead
+        if (
+            usable
+            and scenario.condition_of(name) is Condition.SQL_STOPPED
+            and (was_ahead or at > max(usable))
+        ):
             return Expectation(Duty.MAY_REFUSE, f"only the stopped {name} has the last writes", False)
     return None
 
