@@ -21,6 +21,7 @@ def cluster(server_binary, tmp_path):
             for option, file in (("ssl-cert", files.certificate), ("ssl-key", files.key)):
                 server.options[option] = str(shutil.copy(file, server.folder))
             server.restart()
+        cluster.topology.master.execute("SET GLOBAL read_only = OFF")
         yield cluster
 
 
