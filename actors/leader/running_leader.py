@@ -246,7 +246,7 @@ class RunningLeader:
     async def _refresh_raft_credentials(self) -> None:
         if isinstance(self.election, RaftElection):
             with contextlib.suppress(RaftConfigurationError):
-                self.election.node.use_credentials(raft_config(self._settings()))
+                await self.election.node.use_credentials(raft_config(self._settings()))
 
     async def _send_heartbeat(self) -> None:
         assert self._heartbeat is not None

@@ -12,7 +12,7 @@ from services.cluster_record.stored_format import decode_record, encode_record
 from services.model.keys import InstanceKey
 from services.monitoring.cluster_record_tracker import ClusterRecordTracker
 from services.store.cluster_records import ClusterRecordStore
-from services.store.errors import StoreError, StoreNotUpgradedError
+from services.store.errors import StoreError
 
 _RECORDS_PER_WRITE = 100
 _CHARACTERS_PER_WRITE = 200_000  # a raft entry has a size limit
@@ -66,8 +66,6 @@ class ClusterRecordSync:
                     self._stored[cluster_id] = hash(text)
                     if tracker.records.get(cluster_id) is record:
                         tracker.unsaved.pop(cluster_id, None)
-        except StoreNotUpgradedError:
-            return  # until the upgrade, each node maintains the records in memory from its own polls
         except StoreError as error:
             _log.warning("failed to store cluster records", reason=str(error))
 

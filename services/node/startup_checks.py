@@ -68,10 +68,10 @@ def refuse_unusable_raft_files(settings: Settings) -> None:
         return
     from services.leadership.raft.errors import RaftConfigurationError
     from services.leadership.raft.from_settings import raft_config
-    from services.leadership.raft.own_end import verified_tls_contexts
+    from services.leadership.raft.credentials import verify_own_certificate
 
     try:
-        verified_tls_contexts(raft_config(settings))
+        verify_own_certificate(raft_config(settings))
     except RaftConfigurationError as error:
         raise ConfigurationError([str(error)]) from None
 

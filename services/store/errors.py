@@ -11,7 +11,6 @@ StoreError
 │   ├── StoreBusyError         another process held a lock for too long
 │   │   └── StoreConflictError every attempt conflicted with another process's write
 │   ├── StoreReadOnlyError     a MySQL backend is currently read-only
-│   ├── StoreNotUpgradedError  a raft member on an earlier release could not apply the change
 │   └── StoreTimeoutError      the call timed out, and its outcome is unknown
 └── StoreRefusedError          the store is working, but the change is not allowed
     ├── ClusterBusyError       the cluster has a running recovery
@@ -82,10 +81,6 @@ class StoreConflictError(StoreBusyError):
 
 class StoreReadOnlyError(StoreUnavailableError):
     """The backend is read-only at the moment. Nothing was written."""
-
-
-class StoreNotUpgradedError(StoreUnavailableError):
-    """A node on an earlier release could not read this change. Nothing was written."""
 
 
 class StoreTimeoutError(StoreUnavailableError):

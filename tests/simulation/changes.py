@@ -1,7 +1,6 @@
 """Simulates membership changes under random faults.
 
-An operator either edits the configuration and does a rolling restart, or sends requests to the leader. Half
-of the runs that edit the configuration simulate an earlier release, whose log has no member list.
+An operator either edits the configuration and does a rolling restart, or sends requests to the leader.
 
 Members are replaced (while up or down), added and removed. Sometimes the operator reverts to the old list. A
 removed member may keep running with the old list. A change begins once the previous one is committed.
@@ -27,9 +26,8 @@ class ChangingMembers(Chaos):
     ``wanted`` is the target member list, and ``done`` counts the committed changes.
     """
 
-    def __init__(self, world: RaftSimulation, *, records: bool = False) -> None:
+    def __init__(self, world: RaftSimulation) -> None:
         super().__init__(world)
-        self._records = records
         self.wanted = frozenset(world.members)
         self.done = 0
         self._before = self.wanted
@@ -57,7 +55,7 @@ class ChangingMembers(Chaos):
 
     def _step(self, name: str, members: frozenset[str]) -> None:
         def step(raft: Raft, now: float) -> None:
-            if raft.are_members_recorded or not self._records:
+            if raft.are_members_recorded:
                 raft.change_voters(now)
             elif raft.configured == members:
                 raft.record_members(members, now)
@@ -173,9 +171,6 @@ class RequestedChanges(ChangingMembers):
     No configuration is edited, so a member that loses its disk restarts with its original member list.
     """
 
-    def __init__(self, world: RaftSimulation) -> None:
-        super().__init__(world, records=True)
-
     def _operate(self) -> None:
         if self.is_over:
             return
@@ -237,7 +232,7 @@ def simulate_member_changes(seed: int, core: type[Raft] = Raft) -> tuple[RaftSim
     Raises the same errors as `simulate_faults`.
     """
     world = RaftSimulation(seed, size=(3, 3, 5, 1, 2)[seed % 5], core=core)
-    chaos = RequestedChanges(world) if seed % 3 == 2 else ChangingMembers(world, records=seed % 3 == 1)
+    chaos = RequestedChanges(world) if seed % 3 == 2 else ChangingMembers(world)
     run_chaos(chaos)
 
     def is_agreed() -> bool:

@@ -16,7 +16,7 @@ from services.leadership.consensus.core import Raft
 from services.leadership.consensus.learners import may_handle
 from services.leadership.consensus.messages import Entry, Message
 from services.leadership.consensus.state import LEARNER, NotLeadingError, Ready, Role, Timing
-from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, why_not_admitted
+from services.leadership.raft.admission import AnnouncedStatus, why_not_admitted
 from tests.simulation.checker import BrokenPromiseError, Checker
 from tests.simulation.disk import Disk
 
@@ -64,7 +64,7 @@ class Member:
 
 
 def _announced_status(raft: Raft) -> AnnouncedStatus:
-    return AnnouncedStatus(members=raft.configured, stamp=raft.members_stamp, protocol=PROTOCOL)
+    return AnnouncedStatus(members=raft.configured, stamp=raft.members_stamp)
 
 
 class RaftSimulation:

@@ -64,7 +64,6 @@ _OTHER_WARNINGS: tuple[_Row, ...] = (
     ("the voting raft members are", f"Wait if you are {_MEMBERS}. Otherwise undo the edit of `RaftNodes`."),
     ("cannot tolerate a node failure", ""),
     ("RaftNodes lists only this node", ""),
-    ("an earlier release runs on", "Finish the [upgrade](../operate/upgrade.md#from-a-release-before-030)."),
     ("committed changes could not be applied", "Report it as a bug."),
 )
 

@@ -24,11 +24,10 @@ from services.leadership.raft.errors import CommitUnconfirmedError, RaftError
 from services.leadership.raft.member_queries import QueryHandler, refuse_queries
 from services.leadership.raft.node import RaftNode
 from services.leadership.raft.status import MemberStatus
-from services.leadership.replicated_store.commands import needs_upgrade
 from services.leadership.replicated_store.state_machine import CommandResult, StoreStateMachine
 from services.leadership.replicated_store.store import as_store_error
 from services.store.database import Database
-from services.store.errors import StoreError, StoreNotUpgradedError, StoreUnavailableError
+from services.store.errors import StoreError, StoreUnavailableError
 
 _log = structlog.get_logger(__name__)
 _RENEW_SECONDS = 0.15  # interval for reporting the deadline, which lies half a second ahead
@@ -159,8 +158,6 @@ class RaftElection:
         if not self._is_leader_in(self._announced_term):  # if only the deadline has passed, raft decides
             leader = self.node.leader
             raise StoreUnavailableError(f"nothing was done: {leader or 'no node'} is the leader")
-        if needs_upgrade(command) and not self.node.state().is_upgraded:
-            raise StoreNotUpgradedError("nothing was done: a raft member may still run an earlier release")
         try:
             outcome = await self.node.propose(command)
         except RaftError as error:

@@ -103,8 +103,6 @@ def _notes(node: RaftNode, state: RaftState, members: Sequence[Member]) -> Itera
         yield unready
     if state.takes_part and not state.is_learner and state.voters != state.members:
         yield f"the voting raft members are {', '.join(state.voters)} until the membership change completes"
-    if earlier := [member.address for member in others if member.is_reached and not member.version]:
-        yield f"an earlier release runs on {', '.join(earlier)}: cluster records are stored after its upgrade"
     if len(state.voters) == 2 or len(state.voters) == 1 < len(node.config.members):
         count = pluralize(len(state.voters), "voter")
         yield f"raft has only {count} and cannot tolerate a node failure: see `orchestray raft add`"

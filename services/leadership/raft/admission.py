@@ -5,38 +5,30 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-PROTOCOL = 2
-"""The protocol version. Version 2 adds status announcements, member lists and stored cluster records."""
 _ID_SEPARATOR = "<"
 _NO_LIST = (0, 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnnouncedStatus:
-    """The status that a node announces to its peers. Earlier releases announce only ``members``."""
+    """The status that a node announces to its peers."""
 
     members: frozenset[str] = frozenset()
     stamp: tuple[int, int] = _NO_LIST
     """The term and index of the member list in the node's log."""
     cluster: str = ""
     """The cluster id, which is empty until the node has the first entries of a log."""
-    protocol: int = 1
     version: str = ""
     is_learner: bool = False
     has_leader: bool = False
     problem: str = ""
     """The reason why the node is not participating in raft or cannot lead."""
 
-    @property
-    def is_new(self) -> bool:
-        return self.protocol >= PROTOCOL and not self.cluster
-
     def to_wire(self) -> dict[str, Any]:
         return {
             "members": sorted(self.members),
             "stamp": self.stamp,
             "cluster": self.cluster,
-            "protocol": self.protocol,
             "version": self.version,
             "is_learner": self.is_learner,
             "has_leader": self.has_leader,
@@ -46,19 +38,16 @@ class AnnouncedStatus:
     @classmethod
     def from_wire(cls, data: Any) -> AnnouncedStatus:
         """Parse an announcement, ignoring fields of later releases. Raises ValueError or TypeError."""
-        if isinstance(data, list):
-            return cls(members=frozenset(map(str, data)))
         try:
             term, index = data["stamp"]
             return cls(
                 members=frozenset(map(str, data["members"])),
                 stamp=(int(term), int(index)),
                 cluster=str(data["cluster"]),
-                protocol=int(data["protocol"]),
                 version=str(data["version"]),
                 is_learner=bool(data["is_learner"]),
-                has_leader=bool(data.get("has_leader")),
-                problem=str(data.get("problem", "")),
+                has_leader=bool(data["has_leader"]),
+                problem=str(data["problem"]),
             )
         except KeyError as error:
             raise ValueError(f"the status announcement lacks the field {error}") from None
@@ -101,8 +90,6 @@ def why_not_admitted(me: str, own: AnnouncedStatus, peer: str, theirs: Announced
             f"{own.cluster[:8]}): on the node with the obsolete log, stop orchestray, move RaftDataDir away, "
             "and start it again"
         )
-    if theirs.protocol < PROTOCOL and own.stamp != _NO_LIST:
-        return f"{peer} runs an earlier release that cannot read this raft log: upgrade it"
     if me not in theirs.members and not (peer in own.members and own.stamp > theirs.stamp):
         if theirs.stamp == _NO_LIST:
             return f"{peer} does not have this node in its RaftNodes: {', '.join(sorted(theirs.members))}"

@@ -9,7 +9,6 @@ from pathlib import Path
 from services.config.raft_rules import SECRET_CHARACTERS_MIN
 from services.leadership.consensus.state import Timing
 from services.leadership.raft.errors import RaftConfigurationError
-from services.model.addresses import is_loopback
 from services.model.keys import InstanceKey
 
 
@@ -38,8 +37,8 @@ class TlsFiles:
 class RaftConfig:
     """A raft member's settings. ``members`` maps every id, including its own, to its advertised address.
 
-    ``secret``, ``tls`` or both are required unless all addresses are loopback addresses. ``second_secret``
-    is also accepted from peers, and is tried when a peer rejects the first secret.
+    A member with neither ``secret`` nor ``tls`` connects to no other. ``second_secret`` is also accepted from
+    peers, and is tried when a peer rejects the first secret.
     """
 
     node_id: str
@@ -63,15 +62,6 @@ class RaftConfig:
             raise RaftConfigurationError(
                 f"the raft secret has fewer than {SECRET_CHARACTERS_MIN} characters, so it can be guessed"
             )
-        if not self.is_protected and not is_loopback(self.bind.host):
-            raise RaftConfigurationError(
-                f"raft refuses to listen on {self.bind} without TLS files or a secret, because any client "
-                "could influence elections. Configure one of them, or bind to 127.0.0.1"
-            )
-
-    @property
-    def is_protected(self) -> bool:
-        return self.secret is not None or self.tls is not None
 
     @property
     def secrets(self) -> tuple[str | None, ...]:

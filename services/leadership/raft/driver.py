@@ -23,7 +23,7 @@ from services.host.timeouts import wait_for
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import AppendEntries, InstallSnapshot, Message
 from services.leadership.consensus.state import ConsensusError, Leadership, Ready, Role
-from services.leadership.raft.admission import PROTOCOL, AnnouncedStatus, original_cluster_id
+from services.leadership.raft.admission import AnnouncedStatus, original_cluster_id
 from services.leadership.raft.applier import Applier, StateMachine
 from services.leadership.raft.config import RaftConfig
 from services.leadership.raft.errors import StorageError
@@ -140,7 +140,7 @@ class Driver:
             members=tuple(sorted(self.members)),
             voters=tuple(sorted(self.voters)),
             cluster=self._storage.cluster,
-            is_upgraded=core is not None and core.log.member_history.at(core.commit_index) is not None,
+            has_member_list=core is not None and core.log.member_history.at(core.commit_index) is not None,
             is_behind=self._catching_up.is_behind(self._clock()),
             is_learner=core is not None and core.is_learner,
             waits_for=tuple(sorted(core.inquiries.unanswered))
@@ -273,7 +273,6 @@ class Driver:
                 members=core.configured,
                 stamp=core.members_stamp,
                 cluster=self._storage.cluster,
-                protocol=PROTOCOL,
                 version=VERSION,
                 is_learner=core.is_learner,
                 has_leader=core.leader is not None,

@@ -41,7 +41,7 @@ class PeerError(RaftError):
 
 
 class SecretMismatchError(PeerError):
-    """The handshake failed in a way that suggests that the peer uses a different secret."""
+    """The handshake failed because the peer seems to have a different secret, or none."""
 
 
 class NotAdmittedError(PeerError):

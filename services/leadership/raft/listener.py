@@ -22,14 +22,16 @@ from services.host.clock import boottime
 from services.host.ports import bind_tcp, unmapped
 from services.host.tasks import TaskSet, cancel_and_wait
 from services.host.timeouts import wait_for
-from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, server_handshake
+from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel
 from services.leadership.raft.errors import (
     NotAdmittedError,
     PeerError,
     RaftConfigurationError,
     SecretMismatchError,
 )
+from services.leadership.raft.handshake import server_handshake
 from services.leadership.raft.own_end import LocalEndpoint
+from services.leadership.raft.streams import TcpStream
 
 _log = structlog.get_logger(__name__)
 
@@ -137,25 +139,20 @@ class Listener:
                     del self.channels[channel.member]
 
     async def _authenticate(self, connection: socket.socket) -> Channel:
-        loop = asyncio.get_running_loop()
-        reader = asyncio.StreamReader(limit=2 * FRAME_BYTES_MAX)
-        protocol = asyncio.StreamReaderProtocol(reader)
+        own = self._own
         try:
-            transport, _ = await loop.connect_accepted_socket(
-                lambda: protocol, connection, ssl=self._own.server_context
-            )
+            tcp = TcpStream(*await asyncio.open_connection(sock=connection, limit=2 * FRAME_BYTES_MAX))
         except BaseException:
             connection.close()
             raise
-        channel = Channel(reader, asyncio.StreamWriter(transport, protocol, reader, loop))
         try:
-            await server_handshake(channel, self._own.config, self._own.standing)
-            self._own.admit(channel)
+            channel = await server_handshake(tcp, own.credentials.server, own.config, own.standing)
+            own.admit(channel)
         except NotAdmittedError:
-            channel.writer.close()  # flush this node's status, so that the peer can explain the refusal
+            tcp.writer.close()  # flush this node's status, so that the peer can explain the refusal
             raise
         except BaseException:
-            channel.abort()
+            tcp.abort()
             raise
         return channel
 

@@ -11,12 +11,11 @@ from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import Entry
 from services.leadership.consensus.state import NotLeadingError as CoreNotLeadingError
 from services.leadership.consensus.voters import Members, majority
-from services.leadership.raft.admission import PROTOCOL
 from services.leadership.raft.errors import NotLeadingError, RaftError
 from services.leadership.raft.peers import Peers
 
 MEMBERS_QUERY = b'{"ask":"members"}'
-"""Asks for a peer's member list. The first release never replies, so it is never sent a voter list."""
+"""Asks for a peer's member list."""
 _REPLY_SECONDS = 1.0
 _STEP_SECONDS = 0.1
 _AGREEMENT_RETRY_SECONDS = 0.5
@@ -76,25 +75,16 @@ class MemberChanges:
                 await asyncio.sleep(_AGREEMENT_RETRY_SECONDS)
                 continue
             with contextlib.suppress(CoreNotLeadingError):
-                if core.are_members_recorded or self.outdated(members, core):
+                if core.are_members_recorded:
                     core.change_voters(self._clock())
                 elif members == core.configured:
                     core.record_members(members, self._clock())
             self._wake()
 
-    def outdated(self, members: Members, core: Raft) -> list[str]:
-        """Return the members that are not known to support member lists in the log."""
-        if core.members_stamp > (0, 0):
-            return []
-        standings = {name: self._peers.announced_status(name) for name in sorted(members - {core.node_id})}
-        return [name for name, status in standings.items() if status is None or status.protocol < PROTOCOL]
-
     async def _all_members_agree(self, core: Raft) -> bool:
         members, same = core.configured, {core.node_id}
         if self._peers.mismatched_member_lists.keys() & members:
             return False
-        if self.outdated(members, core) and not core.needs_voter_change:
-            return False  # there is no change that every member could read
         expected = members_reply(members)
 
         def compare(member: str, reply: bytes) -> bool:
@@ -120,8 +110,6 @@ class MemberChanges:
             if (status := self._peers.announced_status(name)) and (status.is_learner or status.problem)
         }
         why = why_change_unsafe(members, core.voters, core.answering(self._clock()) - unable, wanted)
-        if not why and (old := self.outdated(wanted & members, core)):
-            why = f"{', '.join(old)} is down or runs an earlier release: upgrade it first, or edit RaftNodes"
         if why:
             raise RaftError(f"{member} was not {'added' if is_member else 'removed'}: {why}")
         return wanted

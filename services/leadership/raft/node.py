@@ -60,10 +60,10 @@ class RaftNode(Driver):
         others = self.members - {self.config.node_id}
         await self._peers.queries.send(others, query, seconds=seconds, on_reply=on_reply)
 
-    def use_credentials(self, config: RaftConfig) -> None:
+    async def use_credentials(self, config: RaftConfig) -> None:
         """Switch to the secrets and TLS files in ``config``, or keep the current ones if that fails."""
         try:
-            self._peers.use_credentials(config)
+            await self._peers.use_credentials(config)
         except RaftConfigurationError as error:
             self._credential_warnings = (f"raft is still using the previous TLS files: {error}",)
         else:

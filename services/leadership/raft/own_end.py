@@ -3,55 +3,60 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import ssl
 from collections.abc import Callable
-from dataclasses import astuple, replace
+from dataclasses import replace
 
 from services.host.clock import boottime
-from services.host.tls_errors import isolate_errors
-from services.leadership.raft.admission import (
-    PROTOCOL,
-    AnnouncedStatus,
-    must_yield,
-    supersedes,
-    why_not_admitted,
+from services.leadership.raft.admission import AnnouncedStatus, must_yield, supersedes, why_not_admitted
+from services.leadership.raft.channel import Channel
+from services.leadership.raft.config import RaftConfig
+from services.leadership.raft.credentials import (
+    Credentials,
+    load_credentials,
+    read_tls_files,
+    verify_own_certificate,
 )
-from services.leadership.raft.channel import Channel, check_certificate_name
-from services.leadership.raft.config import RaftConfig, TlsFiles
-from services.leadership.raft.errors import NotAdmittedError, PeerError, RaftConfigurationError
+from services.leadership.raft.errors import NotAdmittedError
 
 _RIVAL_SECONDS = 5.0
 
 
 class LocalEndpoint:
-    """The local side of all raft connections. Raises RaftConfigurationError if the TLS files are unusable.
+    """The local side of all raft connections. Call ``use_credentials`` before the first one.
 
     ``superseded`` is called with the id of any peer that has run disaster recovery without this member.
     """
 
+    credentials: Credentials
+
     def __init__(self, config: RaftConfig, superseded: Callable[[str], None] = lambda member: None) -> None:
         self.config = config
-        self.standing = AnnouncedStatus(members=frozenset(config.members), protocol=PROTOCOL)
+        self.standing = AnnouncedStatus(members=frozenset(config.members))
         self.is_ready = asyncio.Event()
         """Set once ``standing`` has been loaded from the log. No connections are made until then."""
-        self.server_context, self.client_context = tls_contexts(config.tls)
-        self._tls_material = _read_tls_files(config.tls)
+        self._loaded_from: tuple[object, ...] | None = None
+        self._loading = asyncio.Lock()  # so that the latest configuration is loaded last
         self._on_superseded = superseded
         self.refused: dict[str, tuple[float, AnnouncedStatus]] = {}
         """The time and the announced status of the last refusal of each configured or former member."""
 
-    def use_credentials(self, config: RaftConfig) -> bool:
-        """Load the secrets and TLS files from ``config``, and return whether they have changed."""
-        material = _read_tls_files(config.tls)
-        if (config.secrets, material) == (self.config.secrets, self._tls_material):
-            return False
-        self.server_context, self.client_context = verified_tls_contexts(config)
-        self.config = replace(
-            self.config, secret=config.secret, second_secret=config.second_secret, tls=config.tls
-        )
-        self._tls_material = material
-        return True
+    async def use_credentials(self, config: RaftConfig) -> bool:
+        """Load the secrets and TLS files from ``config``, and return whether they have changed.
+
+        Raises RaftConfigurationError. A working certificate is never replaced by one that peers would refuse.
+        """
+        async with self._loading:
+            source = config.secrets, read_tls_files(config.tls)
+            if source == self._loaded_from:
+                return False
+            if self._loaded_from is not None:
+                verify_own_certificate(config)
+            self.credentials = await asyncio.to_thread(load_credentials, config)
+            self.config = replace(
+                self.config, secret=config.secret, second_secret=config.second_secret, tls=config.tls
+            )
+            self._loaded_from = source
+            return True
 
     def refusal(self, channel: Channel) -> str:
         return why_not_admitted(self.config.node_id, self.standing, channel.member, channel.standing)
@@ -74,51 +79,3 @@ class LocalEndpoint:
                     "the nodes with the obsolete log, empty their RaftDataDir, and run `orchestray raft add`"
                 )
         return ""
-
-
-def _read_tls_files(files: TlsFiles | None) -> tuple[bytes, ...]:
-    try:
-        return tuple(file.read_bytes() for file in astuple(files)) if files is not None else ()
-    except OSError as error:
-        raise RaftConfigurationError(f"cannot read a raft TLS file: {error}") from error
-
-
-def verified_tls_contexts(config: RaftConfig) -> tuple[ssl.SSLContext | None, ssl.SSLContext | None]:
-    """Create the TLS contexts, and verify that this member would accept its own certificate."""
-    server, client = tls_contexts(config.tls)
-    if config.tls is None or server is None or client is None:
-        return None, None
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)
-    try:
-        for end in ends * 2:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                end.do_handshake()
-        check_certificate_name(ends[0].getpeercert() or {}, config, config.node_id)
-    except (ssl.SSLError, PeerError) as error:
-        raise RaftConfigurationError(
-            f"{config.tls.certificate} would be refused ({getattr(error, 'verify_message', error)}): it must "
-            f"be valid, name this member, and be signed by an authority in {config.tls.authority}"
-        ) from None
-    return server, client
-
-
-def tls_contexts(files: TlsFiles | None) -> tuple[ssl.SSLContext | None, ssl.SSLContext | None]:
-    """Create the server and client TLS contexts. The name in the certificate is checked by ``channel``."""
-    if files is None:
-        return None, None
-    contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    for context in contexts:
-        isolate_errors(context)
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_REQUIRED
-        try:
-            context.load_cert_chain(files.certificate, files.key)
-            context.load_verify_locations(files.authority)
-        except (OSError, ssl.SSLError) as error:
-            raise RaftConfigurationError(
-                f"cannot load the raft TLS files {files.certificate}, {files.key} and {files.authority}: "
-                f"{error}"
-            ) from error
-    return contexts

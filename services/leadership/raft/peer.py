@@ -12,7 +12,6 @@ import contextlib
 import math
 import random
 import socket
-import ssl
 from collections import deque
 
 import msgpack
@@ -22,15 +21,16 @@ from services.host import round_trips
 from services.host.clock import boottime
 from services.host.tasks import cancel_and_wait
 from services.host.timeouts import wait_for
-from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, Message
-from services.leadership.raft.admission import PROTOCOL
-from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel, client_handshake
+from services.leadership.consensus.messages import InstallSnapshot, Message
+from services.leadership.raft.channel import FRAME_BYTES_MAX, Channel
+from services.leadership.raft.credentials import Contexts
 from services.leadership.raft.errors import PeerError, SecretMismatchError
+from services.leadership.raft.handshake import client_handshake
 from services.leadership.raft.listener import HANDSHAKE_SECONDS
 from services.leadership.raft.name_resolver import NameResolver
 from services.leadership.raft.own_end import LocalEndpoint
-from services.leadership.raft.wire import STANDING, encode, extension_frame
-from services.model.addresses import is_loopback
+from services.leadership.raft.streams import TcpStream
+from services.leadership.raft.wire import STANDING, encode
 from services.model.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
@@ -85,8 +85,6 @@ class Peer:
         if isinstance(message, InstallSnapshot):
             self._send_in_parts(message)
             return
-        if isinstance(message, AppendEntries | AppendReply) and message.extension:
-            self.send_frame(extension_frame(message.extension))
         self.send_frame(b"\0" + encode(message))
 
     def send_frame(self, frame: bytes) -> bool:
@@ -112,10 +110,7 @@ class Peer:
         standing = self._own.standing
         if self._channel is None or (standing == self._announced and not even_if_unchanged):
             return
-        if self._channel.standing.protocol >= PROTOCOL:
-            self.send_frame(STANDING + bytes(msgpack.packb(standing.to_wire())))
-        elif standing.members != self._announced.members:  # earlier releases read it only in the handshake
-            self.reconnect()
+        self.send_frame(STANDING + bytes(msgpack.packb(standing.to_wire())))
         self._announced = standing
 
     def reconnect(self) -> None:
@@ -166,51 +161,30 @@ class Peer:
         raise failure
 
     async def _connect_with_any_secret(self, address: str) -> Channel:
-        *first, last = self._own.config.secrets
-        for secret in first:
+        *first, last = self._own.credentials.clients
+        for contexts in first:
             with contextlib.suppress(SecretMismatchError):
-                return await self._connect_to(address, secret)
+                return await self._connect_to(address, contexts)
         return await self._connect_to(address, last)
 
-    async def _connect_to(self, address: str, secret: str | None) -> Channel:
+    async def _connect_to(self, address: str, contexts: Contexts) -> Channel:
         own = self._own
-        if not own.config.is_protected and not is_loopback(address):
-            raise PeerError(f"{address} is a remote address, but raft has neither TLS files nor a secret")
-        connecting = asyncio.open_connection(
-            address, self.address.port, ssl=own.client_context, limit=2 * FRAME_BYTES_MAX
-        )
+        connecting = asyncio.open_connection(address, self.address.port, limit=2 * FRAME_BYTES_MAX)
         seconds = _CONNECT_SECONDS + round_trips.allowance(2, address)
-        try:
-            channel = Channel(
-                *await wait_for(connecting, seconds, release=lambda pair: pair[1].transport.abort())
-            )
-        except ssl.SSLError as error:
-            self._reached_at = boottime()
-            raise self._tls_error(error) from error
+        tcp = TcpStream(*await wait_for(connecting, seconds, release=lambda pair: pair[1].transport.abort()))
         self._reached_at = boottime()
         try:
-            _configure_socket(channel)
-            seconds = HANDSHAKE_SECONDS + round_trips.allowance(3, address)
+            _configure_socket(tcp.writer)
+            seconds = HANDSHAKE_SECONDS + round_trips.allowance(4, address)
             self._announced = own.standing
-            await wait_for(client_handshake(channel, own.config, own.standing, self.member, secret), seconds)
+            handshake = client_handshake(tcp, contexts, own.config, own.standing, self.member)
+            channel = await wait_for(handshake, seconds)
             own.admit(channel)
-            round_trips.measure(address, channel.writer.get_extra_info("socket"))
+            round_trips.measure(address, tcp.writer.get_extra_info("socket"))
         except BaseException:
-            channel.abort()
+            tcp.abort()
             raise
         return channel
-
-    def _tls_error(self, error: ssl.SSLError) -> PeerError:
-        files = self._own.config.tls
-        assert files is not None
-        if isinstance(error, ssl.SSLCertVerificationError):
-            return PeerError(
-                f"its certificate is not accepted ({error.verify_message}): it must be signed by "
-                f"the authority in {files.authority}, which must be the same on all members"
-            )
-        return PeerError(
-            f"TLS setup failed ({error.reason or error}): all members must use the RaftSSL files"
-        )
 
     async def _run_connection(self, channel: Channel) -> None:
         self._queue.clear()
@@ -237,7 +211,7 @@ class Peer:
                     channel.write(self._queue.popleft())
                 if self._parts:
                     channel.write(self._parts.popleft())
-                await wait_for(channel.writer.drain(), _WRITE_SECONDS)
+                await wait_for(channel.tcp.writer.drain(), _WRITE_SECONDS)
             self._arrived.clear()
 
     def _record_failure(self, error: BaseException) -> None:
@@ -252,11 +226,11 @@ def _error_text(error: BaseException) -> str:
     return str(error) or type(error).__name__
 
 
-def _configure_socket(channel: Channel) -> None:
+def _configure_socket(writer: asyncio.StreamWriter) -> None:
     """Set the TCP options, including a timeout for unacknowledged data to detect dead links sooner."""
-    sock: socket.socket = channel.writer.get_extra_info("socket")
+    sock: socket.socket = writer.get_extra_info("socket")
     with contextlib.suppress(OSError):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if hasattr(socket, "TCP_USER_TIMEOUT"):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(_WRITE_SECONDS * 1000))
-    channel.writer.transport.set_write_buffer_limits(high=4 * PART_BYTES)
+    writer.transport.set_write_buffer_limits(high=4 * PART_BYTES)

@@ -6,13 +6,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import msgpack
 
 from services.host.tasks import cancel_and_wait
 from services.leadership.consensus.learners import may_handle
-from services.leadership.consensus.messages import AppendEntries, AppendReply, Message
+from services.leadership.consensus.messages import Message
 from services.leadership.raft.admission import AnnouncedStatus
 from services.leadership.raft.channel import Channel
 from services.leadership.raft.config import RaftConfig
@@ -21,7 +21,7 @@ from services.leadership.raft.listener import Listener
 from services.leadership.raft.member_queries import QUERY, REPLY, MemberQueries, QueryHandler, refuse_queries
 from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peer import PART_BYTES, Peer
-from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode, parse_extension
+from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode
 
 _LINGER_SECONDS = 1.0
 """The minimum time that a removed member stays connected, so that it receives the reply to its request."""
@@ -52,7 +52,8 @@ class Peers:
         self._closing: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Start listening and connecting. Raises RaftConfigurationError if the address cannot be bound."""
+        """Start listening and connecting. Raises RaftConfigurationError for a bad address or TLS file."""
+        await self._own.use_credentials(self._own.config)
         await self._listener.start()
         self._closing = asyncio.ensure_future(self._maintain_connections())
         self._connect_required_peers()
@@ -72,9 +73,9 @@ class Peers:
             for peer in self.members.values():
                 peer.announce()
 
-    def use_credentials(self, config: RaftConfig) -> None:
+    async def use_credentials(self, config: RaftConfig) -> None:
         """Reopen all connections if the credentials have changed. Raises RaftConfigurationError."""
-        if self._own.use_credentials(config):
+        if await self._own.use_credentials(config):
             for peer in self.members.values():
                 peer.reconnect()
             for channel in self._listener.channels.values():
@@ -145,11 +146,10 @@ class Peers:
             await cancel_and_wait([self._connecting.pop(member) for member in gone])
 
     async def _receive_from(self, channel: Channel) -> None:
-        parts, announced = _PartialMessage(), 0.0
+        parts = _PartialMessage()
         self._connect_required_peers()
         while True:
             frame = await channel.read()
-            extension, announced = announced, parse_extension(frame)
             kind, data = frame[:1], frame[1:]
             if kind in (QUERY, REPLY):
                 self.queries.received(channel.member, kind, data)
@@ -158,11 +158,9 @@ class Peers:
             elif kind not in (b"\0", b"\1"):
                 raise PeerError(f"received a frame of unknown type {kind!r}")
             elif (whole := data if kind == b"\0" else _reassemble(parts, data)) is not None:
-                self._deliver(channel, decode(whole), extension)
+                self._deliver(channel, decode(whole))
 
-    def _deliver(self, channel: Channel, message: Message, extension: float) -> None:
-        if extension and isinstance(message, AppendEntries | AppendReply):
-            message = replace(message, extension=extension)
+    def _deliver(self, channel: Channel, message: Message) -> None:
         is_admitted = not self._own.refusal(channel)
         if is_admitted and may_handle(message, self._own.standing.members, channel.standing.members):
             self._receive(channel.member, message)

@@ -21,7 +21,7 @@ class RaftState:
     members: tuple[str, ...]
     voters: tuple[str, ...]
     cluster: str
-    is_upgraded: bool  # all members have run this release, so the log may use all of its features
+    has_member_list: bool  # the log holds a committed list, which overrides the configuration
     is_learner: bool
     is_behind: bool
     waits_for: tuple[str, ...]  # members whose reply a learner is waiting for
@@ -36,7 +36,7 @@ class RaftState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerState:
-    """The local view of another member. ``version`` is empty if the peer runs an earlier release."""
+    """The local view of another member. ``version`` is empty until the peer has connected."""
 
     member: str
     address: str

@@ -6,7 +6,6 @@ Decoding validates every field, and rejects wrong types as well as missing or ex
 from __future__ import annotations
 
 import math
-import struct
 import types
 import typing
 from dataclasses import fields
@@ -18,15 +17,11 @@ import msgpack
 from services.leadership.consensus import messages
 from services.leadership.consensus.messages import Entry, Message, Snapshot
 from services.leadership.raft.errors import PeerError
-from services.leadership.raft.member_queries import REPLY
 
 STANDING = b"\4"
 """The frame type that announces a change in a member's status."""
 COMMAND_BYTES_MAX = 512 * 1024
 SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024
-
-_EXTENSION = struct.Struct(">d")
-_EXTENSION_PREFIX = REPLY + bytes(msgpack.packb([-1, bytes(_EXTENSION.size)]))[: -_EXTENSION.size]
 
 _KINDS: dict[int, type[Message]] = {
     1: messages.RequestVote,
@@ -55,20 +50,6 @@ def decode(data: bytes) -> Message:
         raise PeerError(f"received a malformed message: {error!r}") from error
 
 
-def extension_frame(seconds: float) -> bytes:
-    """Build the frame that carries the next message's lease extension. Earlier releases reject extra fields,
-    but ignore this frame as an unmatched reply. They grant no extension, and rolling upgrades still work."""
-    return _EXTENSION_PREFIX + _EXTENSION.pack(seconds)
-
-
-def parse_extension(frame: bytes) -> float:
-    """Return the lease extension in a frame, in seconds, or 0 if it is not an extension frame."""
-    if len(frame) != len(_EXTENSION_PREFIX) + _EXTENSION.size or not frame.startswith(_EXTENSION_PREFIX):
-        return 0.0
-    seconds: float = _EXTENSION.unpack_from(frame, len(_EXTENSION_PREFIX))[0]
-    return seconds if 0 < seconds < math.inf else 0.0
-
-
 def _to_list(value: Any) -> list[Any]:
     flat: list[Any] = []
     for name in _field_names(type(value).__name__):
@@ -83,7 +64,7 @@ def _to_list(value: Any) -> list[Any]:
 
 @cache
 def _field_names(name: str) -> tuple[str, ...]:
-    return tuple(field.name for field in fields(getattr(messages, name)) if field.name != "extension")
+    return tuple(field.name for field in fields(getattr(messages, name)))
 
 
 @cache
@@ -108,4 +89,6 @@ def _decode_field(hint: Any, value: Any) -> Any:
     allowed = typing.get_args(hint) if typing.get_origin(hint) in (typing.Union, types.UnionType) else (hint,)
     if type(value) not in allowed:
         raise TypeError(f"expected {hint}, got {type(value).__name__}")
+    if hint is float and not 0 <= value < math.inf:
+        raise ValueError(f"expected a duration, got {value}")
     return value

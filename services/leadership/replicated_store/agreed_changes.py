@@ -77,9 +77,6 @@ PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
 }
 """Maps each part of the store to its class and its replicated methods."""
 
-NEWER_OPERATIONS = ("memberships.put",)
-"""Operations that the previous release lacks. They are rejected until all members have been upgraded."""
-
 _NAMES_IN_LOGS = {
     "cluster_records.put": "memberships.put",
     "clusters.change_master": "clusters.follow",

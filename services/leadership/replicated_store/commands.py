@@ -12,10 +12,9 @@ from enum import Enum
 from functools import cache
 from typing import Any
 
-from services.leadership.replicated_store.agreed_changes import NEWER_OPERATIONS, OPERATIONS, Operation
+from services.leadership.replicated_store.agreed_changes import OPERATIONS, Operation
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 
-_NEWER_PREFIXES = tuple(f'{{"op":"{name}",'.encode() for name in NEWER_OPERATIONS)
 _SCALAR_TYPES = (str, int, float, bool, type(None))
 
 
@@ -100,11 +99,6 @@ def encode(operation: Operation, *arguments: Any, **named: Any) -> bytes:
     given = {name: to_json_value(value) for name, value in bound.arguments.items()}
     command = {"op": operation.name, "args": given}
     return json.dumps(command, separators=(",", ":"), ensure_ascii=False).encode()
-
-
-def needs_upgrade(command: bytes) -> bool:
-    """Return whether a member of an earlier release could not apply this command."""
-    return command.startswith(_NEWER_PREFIXES)
 
 
 def decode(command: bytes) -> tuple[Operation, inspect.BoundArguments]:

@@ -281,7 +281,7 @@ async def test_a_member_with_a_missing_or_damaged_log_rejoins_with_a_fresh_log(
 
 async def test_a_full_disk_stops_a_member_until_space_is_freed(setup: RaftMembers) -> None:
     # A new leader also writes the member list, which must not be the write that finds the disk full.
-    await setup.until(lambda states: all(state["is_upgraded"] for state in states), "state")
+    await setup.until(lambda states: all(state["has_member_list"] for state in states), "state")
     leader = await setup.leader()
     await leader.ask("propose", "before")
     await leader.ask("file_limit", _size_of_journal(leader.file))

@@ -100,7 +100,7 @@ async def answer(node: RaftNode, machine: Recorder, asked: list[Any]) -> object:
     if what in ("add", "remove"):
         return await node.change_member(arguments[0], is_member=what == "add")
     if what == "credentials":
-        return node.use_credentials(config_of(arguments[0]))
+        return await node.use_credentials(config_of(arguments[0]))
     if what == "ask":
         return await query_members(node, arguments[0], arguments[1])
     if what == "file_limit":  # simulate a full disk: no file may grow beyond this size

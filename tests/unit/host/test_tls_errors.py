@@ -5,13 +5,15 @@ import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from actors.gateway.listener import prepare_tls
 from services.config import Settings
 from services.host.tls_files import client_context
-from services.leadership.raft.own_end import tls_contexts
+from services.leadership.raft.config import Address, RaftConfig
+from services.leadership.raft.credentials import load_credentials
 from services.mysql.login import TlsFiles, tls_context
 from tests.support.hosts.certificates import Authority
 
@@ -33,8 +35,14 @@ def stock_contexts(files):
 
 def own_contexts(user, files):
     """Return a server's and a client's context, of which ``user`` makes at least one."""
-    if user == "raft":
-        return tls_contexts(files)
+    if user.startswith("raft"):
+        address = Address(HOST, 1)
+        config = RaftConfig(
+            node_id="a", members={"a": address}, bind=address, file=Path(), secret="s" * 16, tls=files
+        )
+        credentials = load_credentials(config)
+        ends = credentials.server, credentials.clients[0]
+        return [end.certificate if user == "raft certificate" else end.secret for end in ends]
     server = stock_contexts(files)[0]
     settings = Settings(SSLCertFile=str(files.certificate), SSLPrivateKeyFile=str(files.key))
     prepare_tls(server, settings)
@@ -94,7 +102,7 @@ def use_a_stream(working, failing):
 
 
 @pytest.mark.parametrize("use", [use_a_socket, use_a_stream])
-@pytest.mark.parametrize("user", ["MySQL", "raft", "HTTP"])
+@pytest.mark.parametrize("user", ["MySQL", "raft certificate", "raft secret", "HTTP"])
 @pytest.mark.parametrize("is_lost_one_own", [True, False])
 def test_other_connections_keep_working(use, user, is_lost_one_own, files):
     own, stock = own_contexts(user, files), stock_contexts(files)

@@ -86,7 +86,7 @@ class Members:
             is_linked = all(
                 peer.can_send and peer.can_receive and not peer.is_learner for peer in node.peers()
             )
-            has_vote = state.is_upgraded and state.cluster and not state.is_learner
+            has_vote = state.has_member_list and state.cluster and not state.is_learner
             return is_linked and has_vote and state.voters == state.members == tuple(sorted(names))
 
         await self.until(lambda: all(is_settled(self.nodes[name]) for name in names))
@@ -186,14 +186,14 @@ async def test_the_secret_is_rotated_one_member_at_a_time(members):
     for first, second in ((SECRET, NEXT_SECRET), (NEXT_SECRET, SECRET), (NEXT_SECRET, None)):
         for name in names:
             members.configs[name] = replace(members.configs[name], secret=first, second_secret=second)
-            members.nodes[name].use_credentials(members.configs[name])
+            await members.nodes[name].use_credentials(members.configs[name])
             await members.propose("meanwhile")
     await members.stop(names[2])
     await members.start(names[2], secret=SECRET)
     await members.until(
         lambda: all("another secret" in peer.error for peer in members.nodes[names[2]].peers())
     )
-    members.nodes[names[2]].use_credentials(replace(members.configs[names[2]], secret=NEXT_SECRET))
+    await members.nodes[names[2]].use_credentials(replace(members.configs[names[2]], secret=NEXT_SECRET))
     await members.wait_until_settled(names)
 
 
@@ -271,7 +271,7 @@ async def test_a_new_certificate_that_peers_would_refuse_is_not_used(members, tm
     await members.wait_until_settled(names)
     untrusted = replace(Authority(tmp_path / "new").files("127.0.0.1"), authority=files.authority)
     for name in names:
-        members.nodes[name].use_credentials(replace(members.configs[name], tls=untrusted))
+        await members.nodes[name].use_credentials(replace(members.configs[name], tls=untrusted))
         assert "still using the previous TLS files" in notes_of(members.nodes[name])
     await members.stop(names[0])
     await members.start(names[0])
