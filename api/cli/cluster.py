@@ -27,8 +27,11 @@ def run(argv: Sequence[str]) -> int:
         arguments = _parser().parse_args(argv)
     except SystemExit as stop:  # argparse has printed the reason
         return int(stop.code or 0)
-    # Ray reads this variable only once, on import. A cluster without authentication ignores a token.
-    os.environ.setdefault("RAY_AUTH_MODE", "token" if _has_token() else "disabled")
+    # Ray reads this variable only once, on import. A cluster without authentication rejects a token.
+    accepts_no_token = getattr(arguments, "without_token", False)
+    mode = os.environ.setdefault(
+        "RAY_AUTH_MODE", "token" if _has_token() and not accepts_no_token else "disabled"
+    )
     os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # older versions print a tip about GPUs
     from actors import node
 
@@ -41,7 +44,9 @@ def run(argv: Sequence[str]) -> int:
         with _without_output():
             node.connect(address)
     except Exception as error:  # Ray's types depend on its version
-        return _fail(_connect_error(address, error))
+        return _fail(_connect_error(address, error, arguments.command))
+    if arguments.command == "up" and mode.lower() != "token" and not accepts_no_token:
+        return _fail(_no_token_error(address))
     try:
         return _run_subcommand(arguments)
     except (ConfigurationError, NodeError, node.NodeNotReadyError) as error:
@@ -88,8 +93,20 @@ def _without_output() -> Iterator[None]:
         os.close(saved)
 
 
-def _connect_error(address: str, error: Exception) -> str:
+def _no_token_error(address: str) -> str:
+    return (
+        f"Ray at {address} has no token, so any client that reaches it could read the MySQL passwords: run "
+        "`ray get-auth-token --generate`, copy ~/.ray/auth_token to each host, and restart Ray with "
+        "RAY_AUTH_MODE=token. To accept the risk, add --without-token"
+    )
+
+
+def _connect_error(address: str, error: Exception, command: str) -> str:
     reason = " ".join(str(error if str(error) else error.__context__ or type(error).__name__).split())
+    if "cluster has token authentication disabled" in f"{reason} {error.__context__}" and _has_token():
+        if command == "up":
+            return _no_token_error(address)
+        return f"Ray at {address} has no token, and rejects this one: set RAY_AUTH_MODE=disabled"
     if "token" in f"{reason} {error.__context__}".lower():
         return (
             f"Ray at {address} requires its token: set RAY_AUTH_TOKEN to the output of `ray get-auth-token`"
@@ -152,4 +169,9 @@ def _parser() -> argparse.ArgumentParser:
                 help="how long to wait for a Ray head that is still starting",
             )
             command.add_argument("--strict-config", action="store_true", help="treat unknown keys as errors")
+            command.add_argument(
+                "--without-token",
+                action="store_true",
+                help="accept a Ray without authentication, whose clients can read the MySQL passwords",
+            )
     return parser
