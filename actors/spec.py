@@ -29,6 +29,7 @@ from services.config import (
 )
 from services.config.credentials import Credentials, read_credentials
 from services.config.ownership import refuse_foreign_file
+from services.config.raft_rules import lacks_credentials
 from services.host.clock import boot_id
 
 _FOLDER = "configuration"
@@ -97,7 +98,9 @@ class Configuration:
         loaded = self._read(self._newest())
         kept = needs_restart(changed_keys(self._started, loaded.settings))
         # A new MySQL password must not change a RaftSecret that was derived from the old password.
-        if self._derived_secret and "RaftSecret" in loaded.raft_defaults:
+        if self._derived_secret and (
+            "RaftSecret" in loaded.raft_defaults or lacks_credentials(loaded.settings)
+        ):
             kept += ("RaftSecret",)
         settings = replace(loaded.settings, **{name: getattr(self._started, name) for name in kept})
         self.loaded = replace(loaded, settings=settings)

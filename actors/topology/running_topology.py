@@ -46,7 +46,7 @@ from services.node.health_warnings import collect_warnings
 from services.node.leader_handover import LeaderHandover
 from services.node.log_copies import LogForwarder
 from services.node.recovery_totals import RecoveryTotals
-from services.node.startup_checks import refuse_unusable_raft_files
+from services.node.startup_checks import refuse_unusable_raft_credentials
 from services.node.verdicts import read_stored_blockers
 from services.policies.polling import inventory_policy, login
 from services.recovery.reason_events import NotRecovered
@@ -315,7 +315,7 @@ class RunningTopology:
         """Reload and apply the configuration. See `TopologyActor.reload`."""
         before = self.settings
         try:
-            pending = self._configuration.reload(extra, check=refuse_unusable_raft_files)
+            pending = self._configuration.reload(extra, check=refuse_unusable_raft_credentials)
         except ConfigurationError as error:
             raise RefusedError(str(error)) from None
         except OSError as error:

@@ -7,6 +7,7 @@ If ``RaftBind`` is a wildcard address, the local host name is used, so that all 
 
 *The secret.* orchestrator's members do not authenticate each other. Without ``RaftSecret`` or TLS, the secret
 is derived from the topology account, which every member has and which already grants more than raft access.
+Without a password there is no secret, and the node refuses to start.
 
 Both are derived once, at node startup, and stored for all of its processes: names may not resolve later, and
 after a password change the other members still use the old secret.
@@ -20,7 +21,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from services.config.kinds import display_value
-from services.config.raft_rules import is_unprotected, own_raft_address, raft_members
+from services.config.raft_rules import lacks_credentials, own_raft_address, raft_members
 from services.model.addresses import is_address
 from services.model.keys import InstanceKey
 
@@ -45,7 +46,7 @@ def raft_defaults(s: Settings) -> dict[str, str]:
             defaults["RaftAdvertise"] = str(me)
     if me not in members and (entry := _member_by_name(me, members) or _member_by_address(me, members)):
         defaults["RaftAdvertise"] = str(entry)
-    if is_unprotected(s):
+    if lacks_credentials(s) and s.MySQLTopologyPassword:
         defaults["RaftSecret"] = _derive_secret(s.MySQLTopologyUser, s.MySQLTopologyPassword.reveal())
     return defaults
 
@@ -58,13 +59,10 @@ def raft_default_warnings(s: Settings, found: Mapping[str, str]) -> Iterator[tup
         yield ("RaftAdvertise" if s.RaftAdvertise != found["RaftAdvertise"] else "RaftBind"), problem
     if "RaftSecret" in found:
         fix = 'set the same secret on all members (as "${VARIABLE}", or in a file only the service can read)'
-        if s.MySQLTopologyPassword:
-            problem = (
-                "is empty, so the secret is derived from MySQLTopologyUser and MySQLTopologyPassword, which "
-                f"must be the same on all members; {fix}"
-            )
-        else:
-            problem = f"is empty, as is MySQLTopologyPassword: any host could join and become leader; {fix}"
+        problem = (
+            "is empty, so the secret is derived from MySQLTopologyUser and MySQLTopologyPassword, which "
+            f"must be the same on all members; {fix}"
+        )
         yield "RaftSecret", problem
 
 

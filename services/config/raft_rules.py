@@ -54,12 +54,25 @@ def _check_node_is_member(s: Settings) -> str | None:
     )
 
 
-def is_unprotected(s: Settings) -> bool:
-    """Return whether a client on another host could pose as a raft member without authenticating."""
+def lacks_credentials(s: Settings) -> bool:
+    """Return whether raft needs a secret or certificates, and has neither. A lone member on loopback needs
+    none, because it then accepts no connection."""
     if not s.RaftEnabled or s.RaftSecret or any(getattr(s, name) for name in _TLS_KEYS):
         return False
-    bind = InstanceKey.parse(s.RaftBind, s.DefaultRaftPort)
-    return not all(is_loopback(key.hostname) for key in (bind, *raft_members(s)))
+    bind, members = InstanceKey.parse(s.RaftBind, s.DefaultRaftPort), raft_members(s)
+    return len(members) > 1 or not all(is_loopback(key.hostname) for key in (bind, *members))
+
+
+def check_guessable_secret(s: Settings) -> str | None:
+    """Return an error if there is nothing to derive a secret from. It stops only a node: offline commands,
+    such as a backup, still load the file."""
+    if not lacks_credentials(s) or s.MySQLTopologyPassword:
+        return None
+    return (
+        "RaftSecret: is empty, as is MySQLTopologyPassword, so anyone could guess raft's secret and become "
+        'the leader; add "RaftSecret": "${ORCHESTRAY_RAFT_SECRET}", and set that variable to the same value '
+        "on all members (`openssl rand -hex 24` makes one)"
+    )
 
 
 def _check_secret_length(s: Settings) -> str | None:
@@ -102,7 +115,7 @@ def raft_warnings(s: Settings) -> Iterator[tuple[str, str]]:
             "RaftNodes",
             f"lists {number} members, which tolerate no more failures than {number - 1} would; use 3 or 5",
         )
-    if number > 1 and not s.RaftSecret:
+    if number > 1 and not s.RaftSecret and not lacks_credentials(s):
         yield "RaftSecret", "is empty, so followers refuse changes: they cannot sign forwarded requests"
     if number > 7:
         yield "RaftNodes", f"lists {number} members, and each change waits for a majority; 3 or 5 are enough"

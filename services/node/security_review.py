@@ -46,7 +46,7 @@ def review_security(loaded: LoadedConfiguration, servers: Collection[Instance]) 
     return [
         *access_weaknesses(settings, servers),
         *_open_api(settings),
-        *_open_raft(settings, is_derived="RaftSecret" in loaded.raft_defaults),
+        *_open_raft(is_derived="RaftSecret" in loaded.raft_defaults),
         *_exposed_password(settings, servers),
         *_open_integrations(settings),
     ]
@@ -115,20 +115,10 @@ def _open_api(settings: Settings) -> Iterator[Weakness]:
         yield Weakness("UseSSL", allows, {"UseSSL": True, **files})
 
 
-def _open_raft(settings: Settings, *, is_derived: bool) -> Iterator[Weakness]:
-    if not settings.RaftEnabled:
-        return
-    if is_derived or not (settings.RaftSecret or settings.RaftSSLCertFile):
-        who = "anyone who knows the MySQL password" if is_derived else "every user of this host"
+def _open_raft(*, is_derived: bool) -> Iterator[Weakness]:
+    if is_derived:
         fix = {"RaftSecret": "${ORCHESTRAY_RAFT_SECRET}"}
-        yield Weakness("RaftSecret", f"{who} can act as a raft member", fix)
-    if not settings.RaftSSLCertFile:
-        files = {
-            "RaftSSLCertFile": f"{_FOLDER}/node.pem",
-            "RaftSSLPrivateKeyFile": f"{_FOLDER}/node.key",
-            "RaftSSLCAFile": f"{_FOLDER}/ca.pem",
-        }
-        yield Weakness("RaftSSLCertFile", "only a home-made protocol protects the raft traffic", files)
+        yield Weakness("RaftSecret", "anyone who knows the MySQL password can act as a raft member", fix)
 
 
 def _exposed_password(settings: Settings, servers: Collection[Instance]) -> Iterator[Weakness]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from services.config import ConfigurationError, Settings
+from services.config.raft_rules import check_guessable_secret
 from services.config.rules import check_multi_auth_user
 
 
@@ -43,9 +44,7 @@ def refuse_unsupported(settings: Settings) -> None:
         ),
     )
     problems = [text for applies, text in checks if applies]
-    without_user = check_multi_auth_user(settings)
-    if without_user:
-        problems.append(without_user)
+    problems += filter(None, (check_multi_auth_user(settings), check_guessable_secret(settings)))
     if problems:
         raise ConfigurationError(problems)
 
@@ -62,10 +61,12 @@ def refuse_changed_driver() -> None:
         raise ConfigurationError([problem])
 
 
-def refuse_unusable_raft_files(settings: Settings) -> None:
-    """Raise ConfigurationError if the TLS files would make this raft member lose its connections."""
+def refuse_unusable_raft_credentials(settings: Settings) -> None:
+    """Raise ConfigurationError if the secret or TLS files would make this member lose its connections."""
     if not settings.RaftEnabled:
         return
+    if problem := check_guessable_secret(settings):
+        raise ConfigurationError([problem])
     from services.leadership.raft.errors import RaftConfigurationError
     from services.leadership.raft.from_settings import raft_config
     from services.leadership.raft.credentials import verify_own_certificate

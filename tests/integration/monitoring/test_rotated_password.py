@@ -45,10 +45,9 @@ def test_a_reload_reads_the_rotated_password(stage: Stage, make_node: MakeNode) 
 
 def test_a_raft_member_that_a_new_password_locks_out_is_not_ready_and_says_why(mariadbd) -> None:
     with RaftNodes.started(mariadbd, replicas=1) as setup:
-        for node, port in zip(setup.nodes, setup.ports, strict=True):
+        for node in setup.nodes:
             node.stop()
-            # A secret is derived only if an address is not plainly loopback; 127.1 resolves to 127.0.0.1.
-            node.configure(RaftSecret=None, RaftBind=f"127.1:{port}", RaftAdvertise=setup.member(node))
+            node.configure(RaftSecret=None)
         setup.start()
         restarted = setup.others(setup.leader())[0]
         restarted.stop()

@@ -132,6 +132,15 @@ def test_the_raft_secret_derived_at_startup_survives_a_password_change(
     assert restarted.settings.RaftSecret == secret
 
 
+def test_the_raft_secret_derived_at_startup_survives_the_removal_of_the_password(file: Path) -> None:
+    raft = {"RaftEnabled": True, "RaftDataDir": "raft", "RaftBind": "10.0.0.1"}
+    _, configuration = start_node(write_config(file, MySQLTopologyPassword="one", **raft))
+    secret = configuration.settings.RaftSecret
+    write_config(file, **raft)
+    configuration.reload()
+    assert secret and configuration.settings.RaftSecret == secret
+
+
 def test_a_reload_reports_environment_variables_that_it_cannot_reread(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

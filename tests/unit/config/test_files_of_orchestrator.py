@@ -116,9 +116,6 @@ def test_loading_for_offline_analysis_does_not_need_the_credentials_file() -> No
 
 class TestRaftWithoutASecret:
     def test_the_secret_is_derived_from_the_topology_account(self) -> None:
-        first = load_sample("raft-three-nodes")
-        (warning,) = first.warnings
-        assert "RaftSecret: is empty, as is MySQLTopologyPassword" in warning
         raft = {"RaftEnabled": True, "RaftDataDir": "/r", "RaftBind": "10.0.0.1"}
         derived, same, other = (
             from_mapping({**raft, "MySQLTopologyUser": "orc", "MySQLTopologyPassword": password}, "x")
@@ -130,10 +127,11 @@ class TestRaftWithoutASecret:
         assert "s3cret" not in repr(derived)
         assert derived.settings.RaftSecret.reveal() not in repr(derived)
 
-    def test_no_secret_is_derived_on_loopback_or_if_one_is_configured(self) -> None:
-        raft = {"RaftEnabled": True, "RaftDataDir": "/r"}
+    def test_no_secret_is_derived_for_a_lone_member_on_loopback_or_if_one_is_configured(self) -> None:
+        raft = {"RaftEnabled": True, "RaftDataDir": "/r", "MySQLTopologyPassword": "s3cret"}
         assert not from_mapping(raft).settings.RaftSecret
-        assert raft_config(load_sample("raft-three-nodes").settings).is_protected
+        nodes = [f"127.0.0.1:{port}" for port in (10008, 10009, 10010)]
+        assert from_mapping({**raft, "RaftNodes": nodes}).settings.RaftSecret
         own = {**raft, "RaftBind": "10.0.0.1", "RaftSecret": "s" * 16}
         assert from_mapping(own).settings.RaftSecret.reveal() == "s" * 16
 
@@ -168,7 +166,7 @@ def test_files_from_kubernetes_operators_are_accepted(operator: str, monkeypatch
     monkeypatch.chdir(FILES)  # the credentials file has a relative path
     settings = load_sample(f"{operator}-operator").settings
     assert own_raft_address(settings) in raft_members(settings)
-    assert raft_config(settings).is_protected
+    assert raft_config(settings).secret
     assert settings.MySQLTopologyUser == "orchestrator"
 
 

@@ -330,6 +330,7 @@ def test_an_even_number_of_raft_members_causes_a_warning() -> None:
 
 def test_several_raft_members_without_a_secret_cause_a_warning() -> None:
     nodes = ["127.0.0.1", "127.0.0.1:2", "127.0.0.1:3"]
-    (warning,) = loaded(**_RAFT, RaftNodes=nodes).warnings
+    files = {"RaftSSLCertFile": "/c", "RaftSSLPrivateKeyFile": "/k", "RaftSSLCAFile": "/a"}
+    (warning,) = loaded(**_RAFT, **files, RaftNodes=nodes).warnings
     assert "RaftSecret: is empty, so followers refuse changes" in warning
-    assert not loaded(**_RAFT, RaftNodes=nodes[:1]).warnings
+    assert not loaded(**_RAFT, **files, RaftNodes=nodes[:1]).warnings
