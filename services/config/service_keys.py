@@ -310,8 +310,8 @@ class ServiceKeys:
     RaftSecret: Secret = key(
         SECRET,
         NO_SECRET,
-        "secret that encrypts and authenticates raft traffic; at least 16 characters, and the same on all "
-        "members",
+        "secret for TLS between raft members; at least 16 characters, and the same on all; empty, without "
+        "certificates: derived from `MySQLTopologyPassword`, which must then be set",
         own=True,
     )
     RaftSecondSecret: Secret = key(

@@ -20,7 +20,8 @@ class Operator:
         env, began = self._env, time.time()
         (master,) = env.writable()
         has_majority = threading.Event()
-        if name not in ("restore", "recover"):
+        changes_raft_release = self._routine.has_raft and name in ("upgrade", "roll-back")
+        if name not in ("restore", "recover") and not changes_raft_release:
             has_majority.set()
 
         def kill():

@@ -109,7 +109,10 @@ def rounds(seed: int, setup: str, *, can_cut: bool, upgrades: bool = False) -> I
     """
     rng = random.Random(f"{seed} {setup} {can_cut}")
     family = "raft" if setup == "raft" else "shared"
-    for name in ("upgrade-two", "roll-back", "upgrade") if upgrades else ():
+    # A round must end healthy, and raft members of 0.6.0 cannot connect to later ones.
+    for name in (
+        ("upgrade" if family == "raft" else "upgrade-two", "roll-back", "upgrade") if upgrades else ()
+    ):
         yield Round(operation=name, after=round(rng.uniform(0, _UPGRADE_SECONDS), 2))
     faults = _random_faults(rng, family, can_cut=can_cut)
     while True:

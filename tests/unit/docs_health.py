@@ -15,7 +15,7 @@ _Row = tuple[str, str]
 _MEMBERS = "[changing the members](../deploy/raft.md#add-remove-or-replace-a-node)"
 _ACTOR = "An actor is being replaced. After a minute, check CPU and memory, and restart the node."
 _RAFT_LOG = "The raft log is unusable. Move the named file away."
-_RAFT_LINK = "Start that member, or check its firewall, `RaftSecret` and `RaftNodes`."
+_RAFT_LINK = "Do what the message says. Otherwise start that member, or check its firewall and `RaftNodes`."
 _PROXY = "See [routing](../deploy/routing.md)."
 _MEMORY = "The kernel has [killed processes](../operate/monitoring.md#killed-processes)."
 

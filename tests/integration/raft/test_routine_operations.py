@@ -1,14 +1,12 @@
 """Real nodes go through the routine operations in the manual. Failover must work after each."""
 
-from contextlib import ExitStack
-
 import pytest
 
 from services.sandbox.topology import TopologySpec
 from tests.support.backends.leader_handover import mysql_settings
 from tests.support.nodes.node import orchestray, settings_of
 from tests.support.nodes.raft_nodes import RaftNodes
-from tests.support.nodes.releases import RELEASES, check_out
+from tests.support.nodes.releases import BEFORE_RAFT_TLS, RELEASES, check_out
 from tests.support.nodes.routine import Routine, member_of, offline_command, raft_command
 from tests.support.waiting import wait_until
 
@@ -92,36 +90,67 @@ def test_a_survivor_and_a_backup_each_become_a_new_cluster(mysqld):
         assert preferred.variable("read_only") == "0"
 
 
-@pytest.mark.parametrize("has_raft", [True, False], ids=["raft", "shared"])
-def test_masters_are_replaced_during_an_upgrade_and_its_rollback(
-    mysqld, stage, make_node, tmp_path, has_raft
-):
-    release = check_out(RELEASES[-1], tmp_path)
-    with ExitStack() as cleanup:
-        if has_raft:
-            raft = cleanup.enter_context(RaftNodes.configured(mysqld, replicas=4))
-            routine, topology = raft.routine, raft.topology
-        else:
-            backend, topology = stage.server(), stage.topology(TopologySpec(replicas=4))
-            shared = mysql_settings(backend.port, backend.user, backend.password)
-            settings = settings_of(topology.accounts.orchestray, topology.master, **shared)
-            routine = Routine([make_node(settings) for _ in range(2)], tmp_path)
-        for node in routine.nodes:
+def test_raft_nodes_of_0_6_0_are_upgraded_and_rolled_back_as_the_manual_says(mysqld, tmp_path):
+    release = check_out(BEFORE_RAFT_TLS, tmp_path)
+    with RaftNodes.configured(mysqld, replicas=4) as raft:
+        routine, topology = raft.routine, raft.topology
+        for node in raft.nodes:
             node.release = release
-            node.configure(NodeDirectory=str(node.folder / f"n{node.port}"))
-            node.start()
+        raft.start()
         routine.wait_healthy()
-        *upgraded, old = routine.nodes
-        for node in upgraded:
-            routine.install(node, None)
-        routine.install(old, release)  # one of the others leads now
+        last = routine.leader()
+        first, second = raft.others(last)
+        wait_until(lambda: raft_command(last, "status").returncode == 0, 30, routine.diagnostics)
+
+        routine.install(first, None)
+        offline_command(first, "health")
+        wait_until(lambda: "0.6.0 or earlier" in str(first.get("health")), 30, routine.diagnostics)
+        assert not first.leads
         fail_over(routine, topology)
-        for node in upgraded:
+        preferred = next(server for server in topology.replicas if server.variable("read_only") == "1")
+        prefer(routine, preferred)
+
+        routine.install(second, None)
+        offline_command(second, "health", "--ready")
+        assert raft.leader() is not last
+        fail_over(routine, topology)
+        assert preferred.variable("read_only") == "0"
+
+        routine.install(last, None)
+        wait_until(lambda: raft_command(last, "status").returncode == 0, 30, routine.diagnostics)
+        for node in raft.nodes:
             routine.install(node, release)
         fail_over(routine, topology)
-        for node in routine.nodes:
-            routine.install(node, None)
-        fail_over(routine, topology)
+        for node in raft.nodes:
+            wait_until(lambda node=node: _successful_recoveries(node) == 3, 30, routine.diagnostics)
+
+
+def _successful_recoveries(node):
+    return sum(entry["IsSuccessful"] for entry in node.api("audit-recovery"))
+
+
+def test_masters_are_replaced_during_an_upgrade_and_its_rollback_on_a_shared_backend(
+    stage, make_node, tmp_path
+):
+    release = check_out(RELEASES[-1], tmp_path)
+    backend, topology = stage.server(), stage.topology(TopologySpec(replicas=4))
+    shared = mysql_settings(backend.port, backend.user, backend.password)
+    settings = settings_of(topology.accounts.orchestray, topology.master, **shared)
+    routine = Routine([make_node(settings) for _ in range(2)], tmp_path)
+    for node in routine.nodes:
+        node.release = release
+        node.configure(NodeDirectory=str(node.folder / f"n{node.port}"))
+        node.start()
+    routine.wait_healthy()
+    upgraded, old = routine.nodes
+    routine.install(upgraded, None)
+    routine.install(old, release)  # the other node leads now
+    fail_over(routine, topology)
+    routine.install(upgraded, release)
+    fail_over(routine, topology)
+    for node in routine.nodes:
+        routine.install(node, None)
+    fail_over(routine, topology)
 
 
 def test_a_backup_moves_the_store_out_of_a_monitored_cluster(stage, make_node, tmp_path):

@@ -35,6 +35,8 @@ class Member:
         self._folder = folder
         self._asking = asyncio.Lock()
         self.process: asyncio.subprocess.Process | None = None
+        self.release: Path | None = None
+        """The folder of an earlier release, whose code the next start runs."""
 
     async def start(self) -> None:
         written = self._folder / f"{self.name}.json"
@@ -43,7 +45,7 @@ class Member:
             self.process = await asyncio.create_subprocess_exec(
                 sys.executable, "-m", "tests.support.nodes.raft_process", str(written),
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, limit=16 * 1024 * 1024,
-                env=self._environment,
+                env=self._environment, cwd=self.release,
             )  # fmt: skip
 
     async def ask(self, *asked: object, seconds: float = 20) -> Any:

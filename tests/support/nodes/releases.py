@@ -8,6 +8,8 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 RELEASES = ("291b2ca", "77a7177", "baea723", "0fbb477", "fdc398e2", "bec5dec0", "7aaf5d29")
+BEFORE_RAFT_TLS = "3bf5d16f"
+"""Release 0.6.0, the last one whose raft members cannot connect to later ones."""
 _FUTURE = "from __future__ import annotations\n"
 _PIDFD_CALLS = """
 import ctypes, os, signal

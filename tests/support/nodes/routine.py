@@ -207,11 +207,16 @@ class Routine:
     # Releases
 
     def install(self, node, release):
-        """Restart the node with the code in the folder ``release``, or with this checkout's for None."""
+        """Restart the node with the code in the folder ``release``, or with this checkout's for None.
+
+        Raft members of 0.6.0 cannot connect to later ones, so only those of the majority become healthy.
+        """
         self.stop(node)
         node.release = release
         self.start(node)
-        self.wait_healthy()
+        same = [other for other in self.nodes if other.release == release]
+        majority = max(same, [other for other in self.nodes if other not in same], key=len)
+        self.wait_healthy(*(majority if self.has_raft else self.nodes))
 
 
 def _health(node):

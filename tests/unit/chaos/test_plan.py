@@ -40,7 +40,8 @@ def test_a_round_has_at_most_one_fault_per_group_and_every_kind_occurs(setup: st
 def test_every_operation_and_stage_comes_soon_after_the_upgrade(setup, family):
     count = 3 + 2 * (len(OPERATIONS[family]) + len(STAGES))
     first = list(islice(rounds(5, setup, can_cut=False, upgrades=True), count))
-    assert [plan.operation for plan in first[:3]] == ["upgrade-two", "roll-back", "upgrade"]
+    opening = "upgrade" if family == "raft" else "upgrade-two"
+    assert [plan.operation for plan in first[:3]] == [opening, "roll-back", "upgrade"]
     assert {plan.operation for plan in first[3:]} == {"", *OPERATIONS[family]}
     assert {fault.way for plan in first for fault in plan.faults if fault.kind == "leader-pause"} == set(
         STAGES
