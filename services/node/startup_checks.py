@@ -67,9 +67,9 @@ def refuse_unusable_raft_credentials(settings: Settings) -> None:
         return
     if problem := check_guessable_secret(settings):
         raise ConfigurationError([problem])
+    from services.leadership.raft.credentials import verify_own_certificate
     from services.leadership.raft.errors import RaftConfigurationError
     from services.leadership.raft.from_settings import raft_config
-    from services.leadership.raft.credentials import verify_own_certificate
 
     try:
         verify_own_certificate(raft_config(settings))

@@ -53,11 +53,10 @@ def explain_missing_identity(error: PeerError, *, has_secret: bool) -> PeerError
 
 def explain_server_failure(error: OSError, opening: bytes, config: RaftConfig) -> PeerError:
     """Explain an incoming failure. The client's first message names its `Proof` in clear text."""
-    if _EARLIER_GREETING in opening:
-        return PeerError(EARLIER_RELEASE)
     proof = next((proof for proof in Proof if proof.encode() in opening), None)
     if proof is None:
-        return PeerError(_NO_MEMBER if opening else "the connection was closed")
+        reason = EARLIER_RELEASE if _EARLIER_GREETING in opening else _NO_MEMBER
+        return PeerError(reason if opening else "the connection was closed")
     if (proof is Proof.SECRET) != (config.tls is None):
         return PeerError(_LACKS_CERTIFICATE if proof is Proof.SECRET else _HAS_CERTIFICATE)
     if not isinstance(error, ssl.SSLError):

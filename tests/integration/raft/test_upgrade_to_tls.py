@@ -1,4 +1,4 @@
-"""Raft members of 0.6.0, each a process, are upgraded one at a time and rolled back, under constant writes."""
+"""Raft members of 0.6.0, each a process, are upgraded one by one and rolled back during writes."""
 
 import asyncio
 import contextlib
