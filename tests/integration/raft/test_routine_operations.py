@@ -27,7 +27,8 @@ def fail_over(routine, topology):
 
 
 def prefer(routine, server):
-    routine.leader().api(f"register-candidate/{server.host}/{server.port}/prefer")
+    path = f"register-candidate/{server.host}/{server.port}/prefer"
+    wait_until(lambda: routine.leader().get(path)[0] == 200, 30, routine.diagnostics)  # leaders can change
 
 
 def wait_preferred(routine, server):
@@ -111,7 +112,7 @@ def test_raft_nodes_of_0_6_0_are_upgraded_and_rolled_back_as_the_manual_says(mys
         prefer(routine, preferred)
 
         routine.install(second, None)
-        offline_command(second, "health", "--ready")
+        offline_command(first, "health", "--ready")
         assert raft.leader() is not last
         fail_over(routine, topology)
         assert preferred.variable("read_only") == "0"
