@@ -9,6 +9,7 @@ from pathlib import Path
 from services.config.raft_rules import SECRET_CHARACTERS_MIN
 from services.leadership.consensus.state import Timing
 from services.leadership.raft.errors import RaftConfigurationError
+from services.model.addresses import is_loopback
 from services.model.keys import InstanceKey
 
 
@@ -61,6 +62,11 @@ class RaftConfig:
         if any(len(secret) < SECRET_CHARACTERS_MIN for secret in self.secrets if secret is not None):
             raise RaftConfigurationError(
                 f"the raft secret has fewer than {SECRET_CHARACTERS_MIN} characters, so it can be guessed"
+            )
+        if self.secret is None and self.tls is None and not is_loopback(self.bind.host):
+            raise RaftConfigurationError(
+                f"raft refuses to listen on {self.bind} without TLS files or a secret, because no member "
+                "could connect. Configure one of them, or bind to 127.0.0.1"
             )
 
     @property
