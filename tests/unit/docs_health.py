@@ -15,7 +15,7 @@ _Row = tuple[str, str]
 _MEMBERS = "[changing the members](../deploy/raft.md#add-remove-or-replace-a-node)"
 _ACTOR = "An actor is being replaced. After a minute, check CPU and memory, and restart the node."
 _RAFT_LOG = "The raft log is unusable. Move the named file away."
-_RAFT_LINK = "Start that member, or check its firewall, `RaftSecret` and `RaftNodes`."
+_RAFT_LINK = "Do what the message says. Otherwise start that member, or check its firewall and `RaftNodes`."
 _PROXY = "See [routing](../deploy/routing.md)."
 _MEMORY = "The kernel has [killed processes](../operate/monitoring.md#killed-processes)."
 
@@ -64,7 +64,6 @@ _OTHER_WARNINGS: tuple[_Row, ...] = (
     ("the voting raft members are", f"Wait if you are {_MEMBERS}. Otherwise undo the edit of `RaftNodes`."),
     ("cannot tolerate a node failure", ""),
     ("RaftNodes lists only this node", ""),
-    ("an earlier release runs on", "Finish the [upgrade](../operate/upgrade.md#from-a-release-before-030)."),
     ("committed changes could not be applied", "Report it as a bug."),
 )
 
