@@ -203,6 +203,6 @@ def _harm(evidence: Evidence) -> Iterator[str]:
 
 
 def _unreported(evidence: Evidence, reported: set[str]) -> Iterator[str]:
-    for name in sorted(left_to_dba(evidence)) if evidence.master else ():
+    for name in sorted(left_to_dba(evidence).intersection(stranded(evidence))) if evidence.master else ():
         if reported.isdisjoint(evidence.chain(name)):
             yield f"{name} has not returned, and has no finding: {evidence.after[name]}"
