@@ -1,10 +1,10 @@
 """A connection that can carry a password uses the TLS that a server offers, without requiring it."""
 
+import re
 import shutil
 
 import pytest
 
-from tests.integration.rewind.crashes import shown
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.hosts.certificates import Authority
 from tests.support.nodes.node import orchestray
@@ -30,11 +30,7 @@ def logins_of_new_channels(server):
     rows = server.query(
         "SELECT thread_id, command_type, CAST(argument AS CHAR) AS text FROM mysql.general_log"
     )
-    sessions = {
-        row["thread_id"]
-        for row in rows
-        if row["text"].startswith(("CHANGE", "DO")) and "_PASSWORD" in row["text"]
-    }
+    sessions = {row["thread_id"] for row in rows if re.search("(SOURCE|MASTER)_PASSWORD", row["text"])}
     logins = {row["thread_id"]: row["text"] for row in rows if row["command_type"] == "Connect"}
     return [logins[session] for session in sessions if logins[session].startswith("orchestray")]
 
@@ -60,7 +56,7 @@ def test_a_failing_handshake_is_reported_and_stops_a_takeover_but_no_failover(cl
     foreign = {"MySQLTopologySSLCAFile": str(Authority(tmp_path / "ours").file)}
     master = cluster.start_node(InstancePollSeconds=1, **foreign).wait_settled()
     replica = next(server for server in cluster.servers if server is not master)
-    cluster.until(lambda: "MySQLTopologyPreferTLS" in shown(cluster, master), 60)
+    cluster.until(lambda: "MySQLTopologyPreferTLS" in str(cluster.node.api("health")["Warnings"]), 45)
     assert "MySQLTopologyPreferTLS" in orchestray("check", "--config", str(cluster.node.config)).stdout
 
     refused = take_over(cluster, master, replica)
