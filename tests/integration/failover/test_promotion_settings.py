@@ -289,7 +289,7 @@ async def test_an_unreachable_lost_replica_is_reported_as_not_detached(harness: 
     await harness.poll_all()
     harness.register(promoted, promotion_rule="prefer")
     harness.seen[harness.master.key] = replace(
-        harness.seen[harness.master.key], semi_sync_master_timeout_ms=10_000
+        harness.seen[harness.master.key], semi_sync_master_enabled=False
     )
     harness.master.kill()
     lost.kill()

@@ -161,9 +161,9 @@ def test_a_lost_replica_is_still_reported_after_the_recovery_is_resumed(scenario
     """The leader dies just after it has made the candidate writable."""
     harness = scenario.harness
     gone = harness.replicas[-1]
-    master = harness.seen[scenario.order.failed]  # without lossless semi-sync, a dead replica is skipped
+    master = harness.seen[scenario.order.failed]  # without semi-sync, a dead replica is skipped
     others = [instance for instance in scenario.order.seen if instance is not master]
-    seen = (replace(master, semi_sync_master_timeout_ms=10_000), *others)
+    seen = (replace(master, semi_sync_master_enabled=False), *others)
     gone.kill()
     code, _ = scenario.run(seen=seen, ends_at="statement:SET GLOBAL read_only", when="after")
     assert code == -signal.SIGKILL
