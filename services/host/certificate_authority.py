@@ -13,8 +13,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from services.model.addresses import is_address
-
 _VALIDITY = timedelta(days=3650)
 """Long, because nothing renews it, and an expired certificate keeps nodes from reaching one another."""
 _CLOCK_SKEW = timedelta(days=1)
@@ -43,14 +41,13 @@ def issue(authority: KeyPair, hosts: Iterable[str]) -> KeyPair:
     if not isinstance(signer, _SigningKey) or signer.public_key() != issuer.public_key():
         raise ValueError("the CA's key does not belong to its certificate")
     key = ec.generate_private_key(ec.SECP256R1())
-    names = [x509.IPAddress(ip_address(host)) if is_address(host) else x509.DNSName(host) for host in hosts]
     purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     builder = (
         _builder(_name("orchestray node"), key, issuer.subject, signer)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
-        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .add_extension(x509.SubjectAlternativeName(map(_alternative_name, hosts)), critical=False)
     )
     return _pair(builder.sign(signer, hashes.SHA256()), key)
 
@@ -86,6 +83,13 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
         encipher_only=False,
         decipher_only=False,
     )
+
+
+def _alternative_name(host: str) -> x509.GeneralName:
+    try:
+        return x509.IPAddress(ip_address(host))
+    except ValueError:
+        return x509.DNSName(host)
 
 
 def _name(text: str) -> x509.Name:
