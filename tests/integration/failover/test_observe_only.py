@@ -28,7 +28,7 @@ ALL_RECOVERIES = {
     "RejoinPolicy": "rebuild",
 }
 READS = re.compile(
-    r"\s*(/\*.*?\*/\s*|/\*!\d+ )?(SELECT|SHOW|SET (NAMES|SESSION|AUTOCOMMIT))\b", re.IGNORECASE
+    r"\s*(/\*.*?\*/\s*|/\*!\d+ )?(SELECT|SHOW|DO 1$|SET (NAMES|SESSION|AUTOCOMMIT))\b", re.IGNORECASE
 )
 
 

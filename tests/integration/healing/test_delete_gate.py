@@ -47,7 +47,8 @@ def test_writes_after_the_failover_are_saved_and_shown_but_not_deleted(server_bi
             old.resume()
             old.execute(old.flavour.to_dialect("SET GLOBAL rpl_semi_sync_source_enabled = OFF"))
             old.execute("SET GLOBAL read_only = 0", "DO SLEEP(2)", "INSERT INTO app.written VALUES (1, 1)")
-            old.restart()
+            old.kill()  # a shutdown would be a reason of its own
+            old.start()
         assert_rebuild_refused(cluster, old, "s after the failover began")
         assert old.query("SELECT id FROM app.written")
         (file,) = tmp_path.glob("*.binlog")

@@ -64,8 +64,9 @@ def test_show_names_a_table_that_only_the_old_master_has(server_binary):
         await_warning(cluster, new, "it has 1 table that the donor lacks (app.notes)")
 
         assert_needs_accept_loss(cluster, old, "app.notes")
-        write_errant(old, "SET sql_log_bin = 0", "DROP TABLE app.notes")
-        run_command(cluster, "rebuild", "-i", old.key, "--dry-run")
+        with cluster.node_down():  # the leader keeps a deposed MariaDB server locked
+            write_errant(old, "SET sql_log_bin = 0", "DROP TABLE app.notes")
+        cluster.until(lambda: cluster.client("rebuild", "-i", old.key, "--dry-run").returncode == 0)
 
 
 def test_a_table_whose_creation_is_saved_needs_no_flag(server_binary):

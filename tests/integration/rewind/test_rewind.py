@@ -138,7 +138,8 @@ def test_a_failed_verification_leaves_it_tagged_until_the_copy(server_binary):
             crash(cluster, old)
             await_interruption(cluster)
             lifted = [] if cluster.is_mariadb else ["SET GLOBAL super_read_only = 0"]
-            old.execute(*lifted, "SET sql_log_bin = 0", "UPDATE app.written SET port = 9 WHERE id < 0")
+            with cluster.node_down():  # the leader keeps a deposed MariaDB server locked
+                old.execute(*lifted, "SET sql_log_bin = 0", "UPDATE app.written SET port = 9 WHERE id < 0")
             cluster.supervise(old)
         assert "has not restored the rows" in await_rewind(cluster)["Errors"][0]
         cluster.wait_settled()
