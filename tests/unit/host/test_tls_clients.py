@@ -30,7 +30,8 @@ _CLIENTS = {
     "system": _CALL.format("True"),
     "key-value store": _CALL.format("StoreTls(ca=ca).context()"),
     "other node": _CALL.format("peer_tls_context(Settings(UseSSL=True, SSLCAFile=ca))"),
-    "command": "import sys; from api.cli.client.http import _fetch; print(_fetch(sys.argv[1], {}, 10)[0])",
+    "command": "import sys; from api.cli.client.http import _fetch; "
+    "print(_fetch(sys.argv[1], {}, None, 10)[0])",
 }
 
 
