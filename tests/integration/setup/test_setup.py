@@ -240,7 +240,7 @@ def test_a_replica_that_its_master_no_longer_lists_is_started_again(mariadbd, tm
         master, stopped, _ = person.topology.servers
         execute(stopped, "STOP REPLICA IO_THREAD")
         wait_until(lambda: master.execute("FLUSH LOGS") or len(master.query("SHOW SLAVE HOSTS")) == 1, 20)
-        assert person.run("--yes").returncode == 0
+        assert person.run("--yes", "--administrators", "orchestray").returncode == 0
         assert stopped.query("SHOW SLAVE STATUS")[0]["Slave_IO_Running"] == "Yes"
 
 
@@ -262,6 +262,6 @@ def test_a_declined_reader_gets_no_login_at_all(mariadbd, tmp_path):
         reader.restart()
         wait_until(lambda: host in str(person.topology.master.query("SHOW SLAVE HOSTS")), 20)
         assert person.run(*person.answers, "--not-a-server", host).returncode == 0, person.printed[-1]
-        assert person.run().returncode == 0, person.printed[-1]
+        assert person.run("--administrators", "orchestray").returncode == 0, person.printed[-1]
         person.check()
         assert not select.select([reported], [], [], 0)[0], "that host was contacted"
