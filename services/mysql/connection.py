@@ -177,7 +177,7 @@ class Connection:
                 key, login, login.offered_tls, deadline, timeout, greeted=greeted, is_optional=True
             )
         except ConnectError as error:
-            if error.errno != TLS_FAILED and not isinstance(error, _UnusableFilesError):
+            if error.errno != TLS_FAILED:
                 raise
             failure = error.text
         connection = await cls._with_required_tls(key, login, timeout, greeted)

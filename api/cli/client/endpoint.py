@@ -23,7 +23,7 @@ def find_api(options: Options, *, changes: bool = True) -> Api:
     settings = options.node_settings
     if settings is None and not options.config:
         file = next((file for file in _NODE_FILES if os.access(file, os.R_OK)), None)
-        # One request takes a tenth of the time that loading the file would.
+        # Loading the file would slow down every command, so it is read only if the default fails.
         if file is None or default.status_of("v2/session") == HTTPStatus.OK:
             return default
     else:
