@@ -39,6 +39,8 @@ def status_of(reply: Any) -> int:
     statuses = set(map(_cluster_status, [reply["Cluster"]] if "Cluster" in reply else reply["Clusters"]))
     if not statuses or not reply["Standing"]["IsHealthy"]:
         statuses.add(UNKNOWN)
+    if reply["Standing"].get("Impairments") and UNKNOWN not in statuses:
+        statuses.add(_WARNING)
     if reply["Standing"].get("Faults") and _CRITICAL not in statuses:
         return UNKNOWN
     return next(status for status in (_CRITICAL, _WARNING, UNKNOWN, _OK) if status in statuses)
@@ -65,6 +67,9 @@ class VerdictPrinter:
         for fault in standing.get("Faults", ()):
             yield ""
             yield from self._prose(f"The node {standing['Node']} has a fault: {fault}")
+        for impairment in standing.get("Impairments", ()):
+            yield ""
+            yield from self._prose(f"Warning from the node {standing['Node']}: {impairment}")
 
     def _badge(self, word: str) -> str:
         return f"\x1b[{_COLOURS[word]}m{word:<8}\x1b[0m" if self.has_colour else f"{word:<8}"

@@ -25,6 +25,7 @@ interface Standing {
   Error: string;
   Faults: string[];
   Warnings: string[];
+  Impairments: string[];
   LostMembers: string;
   RecoveriesEnabled: boolean;
   RecoveriesOff: string;

@@ -82,7 +82,8 @@ class TopologyKeys(ServiceKeys):
     MySQLTopologyPreferTLS: bool = key(
         FLAG,
         True,
-        "except for polls, use TLS with servers that offer it; if that fails, send them no password",
+        "except for polls, use TLS with servers that offer it; if that fails, send them no password. "
+        "After a restart, this also applies to a MySQL backend",
         own=True,
     )
     TLSCacheTTLFactor: int = key(

@@ -77,7 +77,7 @@ class LoginChecks:
             != reachable[key].missing_feature_privileges
         ]
 
-    async def _test(self, key: InstanceKey, login: Login) -> list[Row]:
+    async def _test(self, key: InstanceKey, login: Login, *, is_repeated: bool = False) -> list[Row]:
         """Test the login, and return the account's grants if they can be read."""
         grants: list[Row] = []
         try:
@@ -92,6 +92,8 @@ class LoginChecks:
                 self._on_second.discard(key)
             return []
         self._refusing.discard(key)
+        if connection.tls_failure and not is_repeated:  # a busy host can miss one handshake's timeout
+            return await self._test(key, login, is_repeated=True)
         self._tls_failures.pop(key, None)
         if connection.tls_failure:
             self._tls_failures[key] = connection.tls_failure

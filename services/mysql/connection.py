@@ -264,7 +264,7 @@ class Connection:
             )
             connection = cls(key, raw, driver)
             remaining = max(0.001, deadline - loop.time())
-            await connection._log_in(remaining, uses_tls=tls is not None)
+            await connection._log_in(remaining, uses_tls=tls is not None, is_tls_optional=is_optional)
             round_trips.measure(key.hostname, connection._socket())
         except StatementError as error:
             raw.close()
@@ -278,13 +278,15 @@ class Connection:
             raise
         return connection
 
-    async def _log_in(self, timeout: float, *, uses_tls: bool) -> None:
+    async def _log_in(self, timeout: float, *, uses_tls: bool, is_tls_optional: bool) -> None:
         try:
             # PyMySQL sets the blocking mode itself, and its connect() accepts an already connected socket.
             await self._run_in_thread(partial(self._driver.connect, self._raw), timeout)
         except LostError as error:
             has_greeted = hasattr(self._driver, "server_version")
-            if error.timed_out or not (uses_tls and has_greeted):
+            # A path that drops large packets stalls the handshake, although a plain login works.
+            has_stalled = is_tls_optional and self._driver.has_unfinished_handshake
+            if (error.timed_out and not has_stalled) or not (uses_tls and has_greeted):
                 raise
             # Either side ends a TLS handshake that it refuses, and a reset can overtake the alert. If the
             # server has died instead, the next connection shows that.

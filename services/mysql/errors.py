@@ -12,9 +12,9 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from services.model.advice import Advice
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
+from services.model.node_fault import Impairment
 from services.model.plurals import name_list
 from services.mysql.privileges import MYSQL_READS, required_privilege
 
@@ -135,8 +135,8 @@ def is_login_refused(error: MySQLError) -> bool:
     return is_denied or error.errno in (_PASSWORD_EXPIRED, CLEARTEXT_REFUSED, *ACCOUNT_BLOCKED)
 
 
-def tls_failure_advice(servers: Sequence[InstanceKey], failure: str) -> Advice:
-    return Advice(
+def tls_failure_advice(servers: Sequence[InstanceKey], failure: str) -> Impairment:
+    return Impairment(
         f"TLS is offered by {name_list(servers)}, but fails ({failure}), so takeovers, rejoins and rebuilds "
         "that need a password there are refused",
         'correct the certificate or the MySQLTopologySSL… keys, or set "MySQLTopologyPreferTLS": false to '

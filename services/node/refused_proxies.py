@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from services.model.node_fault import Impairment
 from services.model.plurals import name_list
 
 _PERSISTENT_SECONDS = 3.0
@@ -28,9 +29,10 @@ class RefusedProxies:
         if hosts := [
             host for host, (first, last) in self._spans.items() if last - first >= _PERSISTENT_SECONDS
         ]:
-            yield (
+            yield Impairment(
                 f"the agent checks of {name_list(sorted(hosts))} get no reply, so a proxy there follows no "
-                "failover: add your proxies to HAProxyAgentAllowedNetworks, and reload"
+                "failover",
+                "add your proxies to HAProxyAgentAllowedNetworks, and reload",
             )
 
     def _forget_silent(self, now: float) -> None:

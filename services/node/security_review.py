@@ -135,7 +135,9 @@ def _exposed_password(settings: Settings, servers: Collection[Instance]) -> Iter
     yield from _unverified_name(settings, "MySQLTopology")
     if not settings.uses_sqlite and settings.MySQLOrchestratorHost:
         if not settings.MySQLOrchestratorUseMutualTLS:
-            allows = "anyone on the network path can read and change the store's traffic"
+            allows = (
+                "anyone on the network path can pose as the store, and read its traffic unless it offers TLS"
+            )
             yield Weakness("MySQLOrchestratorUseMutualTLS", allows, {"MySQLOrchestratorUseMutualTLS": True})
         yield from _unverified_tls(settings, "MySQLOrchestrator")
         yield from _unverified_name(settings, "MySQLOrchestrator")

@@ -28,6 +28,8 @@ class MySQLBackend:
     user: str
     password: Secret
     tls: TlsFiles | None = None
+    prefers_tls: bool = False
+    """Without ``tls``, use the unverified TLS that the server offers, unless its handshake fails."""
     allows_cleartext: bool = False
     connect_timeout_seconds: float = 2.0
     read_timeout_seconds: float = 30.0
@@ -68,6 +70,7 @@ def backend_of(settings: Settings) -> Backend:
         user=settings.MySQLOrchestratorUser,
         password=settings.MySQLOrchestratorPassword,
         tls=files if settings.MySQLOrchestratorUseMutualTLS else None,
+        prefers_tls=settings.MySQLTopologyPreferTLS,
         allows_cleartext=settings.AllowCleartextPasswords,
         connect_timeout_seconds=settings.MySQLConnectTimeoutSeconds,
         read_timeout_seconds=settings.MySQLOrchestratorReadTimeoutSeconds,

@@ -19,7 +19,7 @@ from typing import Any
 import pymysql
 from pymysql.constants import CLIENT, SERVER_STATUS
 
-from services.mysql.connection import tls_context
+from services.mysql.login import TlsFiles, tls_context
 from services.mysql.protocol.session_state import SessionDriver
 from services.store.backend import MySQLBackend
 from services.store.backend_server import BackendServer, identify_server
@@ -110,13 +110,15 @@ class Session:
         self._idle_seconds = idle_seconds
         self._aborted = False
         self.round_trip_seconds = math.inf
-        tls: dict[str, Any] = {"ssl": tls_context(backend.tls)} if backend.tls else {"ssl_disabled": True}
+        files = backend.tls or (TlsFiles(verify=False) if backend.prefers_tls else None)
+        tls: dict[str, Any] = {"ssl": tls_context(files)} if files else {"ssl_disabled": True}
         self.driver: Any = Driver(
             host=backend.host,
             port=backend.port,
             user=backend.user,
             password=backend.password.reveal(),
             allows_cleartext=backend.allows_cleartext,
+            is_tls_optional=backend.tls is None,
             database=database,
             autocommit=False,
             # With FOUND_ROWS, an UPDATE reports the matched rows, as in SQLite.
@@ -132,7 +134,7 @@ class Session:
     def connect(self, lock_wait_seconds: int = LOCK_WAIT_SECONDS) -> None:
         backend = self._backend
         try:
-            self.driver.connect()
+            self._log_in()
             if self._aborted:  # aborted before there was a socket to shut down
                 self.driver._sock.shutdown(socket.SHUT_RDWR)
             self.driver._read_timeout = self._backend.read_timeout_seconds
@@ -152,6 +154,16 @@ class Session:
         except BaseException:
             self.driver._force_close()
             raise
+
+    def _log_in(self) -> None:
+        """A node without its store performs no failover, so TLS that is only preferred may fail."""
+        try:
+            self.driver.connect()
+        except pymysql.err.OperationalError:
+            if self._aborted or self._backend.tls or not self.driver.has_unfinished_handshake:
+                raise
+            self.driver.ssl = False
+            self.driver.connect()
 
     @property
     def is_stale(self) -> bool:

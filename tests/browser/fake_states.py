@@ -30,7 +30,7 @@ State = dict[str, Any]
 
 STANDING: State = {
     "Time": _NOW, "Node": "one", "ActingNode": "one", "Term": 1, "IsHealthy": True, "Error": "", "Faults": [],
-    "LostMembers": "",
+    "LostMembers": "", "Impairments": [],
     "Warnings": [], "RecoveriesEnabled": True, "RecoveriesOff": "", "CountUnacknowledged": 0,
     "RunningOperations": [], "Tone": "ok", "Headline": "All is well.", "HeadlineClusters": [], "Detail": "",
     "Title": "All is well",

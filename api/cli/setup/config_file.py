@@ -117,6 +117,13 @@ class ConfigFile:
                 yield f'"{name}": {json.dumps(_added(before.get(name), value))}'
 
     @property
+    def limits_open_agent(self) -> bool:
+        """Return whether `save` would close an agent port that answers every host."""
+        before = {canonical_name(name): value for name, value in self._saved}
+        was_open = before.get("HAProxyAgentAddress") and not before.get("HAProxyAgentAllowedNetworks")
+        return bool(was_open and self._get("HAProxyAgentAllowedNetworks"))
+
+    @property
     def new_secrets(self) -> list[str]:
         return list(self._new_variables)
 

@@ -21,6 +21,7 @@ from api.cli.setup.options import Options, parse
 from api.cli.setup.planning import Proposal, propose
 from api.cli.setup.reports import Remainder, print_plan, print_steps, print_survival
 from api.cli.setup.terminal import SetupError, confirm, has_terminal, say
+from api.cli.setup.weak_spots import refuse_early_drop
 from services.config import ConfigurationError, settings_for
 from services.model.escaping import one_line
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
@@ -91,6 +92,7 @@ class _Setup:
         found = find_cluster(self._seeds, self._admin, options, config.loaded().settings)
         alias = choose_alias(found, config, options, self._running)
         add_cluster(config, found, alias, options)
+        refuse_early_drop(self._running, found, alias, options)
         return propose(found, alias, self._admin, config, options, has_node=self._running is not None)
 
     def _dry_run(self, proposal: Proposal) -> int:

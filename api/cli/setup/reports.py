@@ -50,6 +50,8 @@ def print_plan(proposal: Proposal, config: ConfigFile, folder: OptionFolder) -> 
         cost = "a node with this configuration replaces the master if it fails"
         if config.existed and '"UseSSL": true' in lines:
             cost += f"; with TLS, {PROXIES_FOLLOW}, or it stops following failovers"
+        if config.limits_open_agent:
+            cost += "; a proxy that --proxy does not name stops following failovers"
         if any('"OnLastReplicaLost": "continue"' in line for line in lines):
             cost += f"; {costs.OF_KEY['OnLastReplicaLost']}"
         first.append(SetupStep(Action.CONFIGURATION, f"add to {config.path}", lines=lines, cost=cost))

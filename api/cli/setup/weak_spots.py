@@ -9,7 +9,8 @@ from api.cli.setup.administrator import Administrator
 from api.cli.setup.discovery import FoundCluster
 from api.cli.setup.node_keys import is_api_local
 from api.cli.setup.options import Options
-from services.config import Settings
+from api.cli.setup.terminal import SetupError
+from services.config import Settings, settings_for
 from services.planning.credentials import CREDENTIALS_QUERY, CREDENTIALS_TABLE
 from services.planning.setup.model import Action, SetupStep
 from services.planning.setup.proxy_account import CHECK_USER
@@ -27,6 +28,17 @@ _ROTATE = "binary logs and backups still have that password, so change it too"
 class Offer(NamedTuple):
     flag: str
     text: str
+
+
+def refuse_early_drop(running: Settings | None, found: FoundCluster, alias: str, options: Options) -> None:
+    """Without the password, the running node could not rejoin a master that it has replaced."""
+    if running and options.drop_password_table:
+        settings = settings_for(running, found.cluster.name, alias)
+        if settings.ReplicationCredentialsQuery == CREDENTIALS_QUERY and not settings.ReplicationUser:
+            raise SetupError(
+                f"the running node still needs {CREDENTIALS_TABLE}: run setup without --drop-password-table, "
+                "reload every node, and then add that flag"
+            )
 
 
 class WeakSpots:

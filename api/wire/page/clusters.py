@@ -133,6 +133,8 @@ class Standing(TypedDict):
     Faults: list[str]
     """The errors and warnings that would make a failover by this node fail."""
     Warnings: list[str]
+    Impairments: list[str]
+    """The warnings that prevent no failover, but can stop writes after one."""
     LostMembers: str
     """Names the raft members that this node cannot reach, and what that means. Empty if there are none."""
     RecoveriesEnabled: bool

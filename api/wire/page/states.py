@@ -17,6 +17,7 @@ from services.model.advice_kinds import AdviceKind
 from services.model.channel import Channel, ThreadState
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.node_fault import Impairment
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.rejoin_state import errant_or_extra_gtids
 from services.node.interface import Node
@@ -59,6 +60,7 @@ def standing_to_wire(node: Node, overview: Overview) -> Standing:
         "Error": status.error,
         "Faults": list(status.faults),
         "Warnings": list(status.warnings),
+        "Impairments": [text for text in status.warnings if isinstance(text, Impairment)],
         "LostMembers": describe_lost_members(node),
         "RecoveriesEnabled": node.global_recoveries_enabled,
         "RecoveriesOff": describe_recoveries_off(off),

@@ -65,6 +65,8 @@ class TlsStream:
         self._flush()
 
     async def read(self) -> bytes:
+        if not (self._incoming.pending or self.session.pending()):  # saves a failing read for each frame
+            self._incoming.write(await self._carrier.read())
         if not (data := await self._complete(lambda: self.session.read(_CHUNK_BYTES))):
             raise ConnectionResetError("the connection was closed")
         return data

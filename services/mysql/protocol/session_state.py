@@ -82,6 +82,7 @@ class SessionDriver(pymysql.connections.Connection):
     """A PyMySQL connection that runs ``setup`` as part of logging in. It allows several statements.
 
     Without ``allows_cleartext``, it sends a clear-text password only to a server with a verified certificate.
+    With ``is_tls_optional``, it also logs in to a server that offers no TLS.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class SessionDriver(pymysql.connections.Connection):
         setup: str = OWN_STATEMENTS,
         client_flag: int = 0,
         allows_cleartext: bool = False,
+        is_tls_optional: bool = False,
         **options: Any,
     ) -> None:
         self._setup = setup
@@ -99,6 +101,15 @@ class SessionDriver(pymysql.connections.Connection):
         options.setdefault("autocommit", None)
         super().__init__(charset="utf8mb4", client_flag=client_flag | CLIENT.MULTI_STATEMENTS, **options)
         self.encoding = _LENIENT_UTF8.name
+        if is_tls_optional:  # PyMySQL's own optional mode takes no context
+            self._ssl_required = False
+            self.client_flag &= ~CLIENT.SSL  # type: ignore[attr-defined]
+
+    @property
+    def has_unfinished_handshake(self) -> bool:
+        """Return whether the server has offered TLS, and the session has not been established."""
+        is_offered = getattr(self, "server_capabilities", 0) & CLIENT.SSL
+        return bool(self.ssl and is_offered and not self._secure)  # type: ignore[attr-defined]
 
     def set_character_set(self, charset: str, collation: str | None = None) -> None:
         """Run the setup. PyMySQL calls this method once, right after authentication."""
@@ -119,7 +130,10 @@ class SessionDriver(pymysql.connections.Connection):
 def changed_driver_interfaces() -> list[str]:
     """Return the private parts of PyMySQL that orchestray relies on, and that this version lacks."""
     driver = pymysql.connections.Connection(defer_connect=True, ssl_disabled=True, user="unused")
-    used = ("_sock", "_read_timeout", "_force_close", "_execute_command", "_read_packet")
+    used = (
+        "_sock", "_read_timeout", "_force_close", "_execute_command", "_read_packet", "_secure",
+        "_ssl_required",
+    )  # fmt: skip
     changed = [name for name in used if not hasattr(driver, name)]
     if "set_character_set" not in inspect.unwrap(type(driver).connect).__code__.co_names:
         changed.append("the call of set_character_set in connect")

@@ -5,8 +5,14 @@ import shutil
 
 import pytest
 
+from services.model.keys import InstanceKey
+from services.mysql.connection import Connection, Login, TlsFiles
+from services.mysql.errors import StatementError
+from services.store.store import Store
+from tests.support.backends.stores import backend_on
 from tests.support.changes.healing import self_healing_cluster
 from tests.support.hosts.certificates import Authority
+from tests.support.mysql.faulty_ports import Proxy
 from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
@@ -57,6 +63,8 @@ def test_a_failing_handshake_is_reported_and_stops_a_takeover_but_no_failover(cl
     master = cluster.start_node(InstancePollSeconds=1, **foreign).wait_settled()
     replica = next(server for server in cluster.servers if server is not master)
     cluster.until(lambda: "MySQLTopologyPreferTLS" in str(cluster.node.api("health")["Warnings"]), 45)
+    shown = orchestray("show", "--config", str(cluster.node.config))
+    assert shown.returncode == 1 and "MySQLTopologyPreferTLS" in shown.stdout
     assert "MySQLTopologyPreferTLS" in orchestray("check", "--config", str(cluster.node.config)).stdout
 
     refused = take_over(cluster, master, replica)
@@ -65,3 +73,32 @@ def test_a_failing_handshake_is_reported_and_stops_a_takeover_but_no_failover(cl
     assert cluster.master() is master and not logins_of_new_channels(master)
     master.kill()
     assert cluster.master() is not master
+
+
+async def test_a_handshake_that_stalls_leaves_a_connection_that_carries_no_password(mysql_server):
+    login = Login(user=mysql_server.user, password=mysql_server.password, offered_tls=TlsFiles())
+    async with (
+        Proxy(InstanceKey(mysql_server.host, mysql_server.port), drops_tls=True) as proxy,
+        await Connection.open(proxy.key, login, timeout=2) as connection,
+    ):
+        with pytest.raises(StatementError, match="MySQLTopologyPreferTLS"):
+            connection.require_privacy()
+
+
+async def cipher_of_store(server, **fields):
+    store = await Store.open(backend_on(server, "offered_tls", **fields))
+    try:
+        return await store.database.write(
+            lambda c: c.exec_driver_sql("SHOW STATUS LIKE 'Ssl_cipher'").one()[1], limit_seconds=60
+        )
+    finally:
+        await store.close()
+
+
+async def test_a_backend_is_used_over_the_tls_that_it_offers_and_also_without(mysql_server, mariadb_server):
+    assert await cipher_of_store(mysql_server, prefers_tls=True)
+    assert not await cipher_of_store(mysql_server)
+    assert not await cipher_of_store(mariadb_server, prefers_tls=True)
+    async with Proxy(InstanceKey(mysql_server.host, mysql_server.port), drops_tls=True) as proxy:
+        stalling = {"port": proxy.key.port, "connect_timeout_seconds": 2}
+        assert not await cipher_of_store(mysql_server, prefers_tls=True, **stalling)

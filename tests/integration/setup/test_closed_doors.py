@@ -10,7 +10,7 @@ from services.host.tls_files import client_context
 from services.planning.credentials import CREDENTIALS_QUERY
 from tests.integration.api.bare_clusters import ordinary_cluster
 from tests.integration.setup.person import Person
-from tests.support.nodes.node import orchestray
+from tests.support.nodes.node import orchestray, settings_of
 from tests.support.waiting import wait_until
 
 LOOPBACK = ["127.0.0.0/8", "::1/128"]
@@ -95,3 +95,19 @@ def test_an_installation_with_a_password_table_and_an_open_account_is_closed_on_
     assert not has_table(master) and check_hosts(master) == {"192.0.2.7"} and person.settings()["UseSSL"]
     assert person.config.with_name("node.pem").exists()
     assert "Nothing had to be changed" in person.run(*person.answers, *flags).stdout
+
+
+@pytest.mark.long
+def test_the_plan_says_that_limiting_an_open_agent_cuts_off_other_proxies(person):
+    person.write_configuration(ListenAddress=f":{free_port()}", HAProxyAgentAddress=":3307")
+    plan = person.run(*person.answers, "--dry-run", "--proxy", "192.0.2.7").stdout
+    assert "a proxy that --proxy does not name" in " ".join(plan.split())
+
+
+@pytest.mark.long
+def test_the_table_is_not_dropped_under_a_node_that_reads_it(person, make_node):
+    settings = settings_of(person.topology.accounts.orchestray, ReplicationCredentialsQuery=CREDENTIALS_QUERY)
+    person.config = make_node(settings).start().config
+    refused = person.run(*person.answers, "--drop-password-table")
+    assert refused.returncode == 1 and "reload every node" in refused.stderr
+    assert "Nothing was changed" in refused.stderr

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from services.model.keys import InstanceKey
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+_TLS_HELLO = b"\x16\x03\x01"
 
 
 @asynccontextmanager
@@ -48,10 +49,11 @@ class Proxy:
     partition, until ``reconnect()``. After ``end_replies(n)`` the server's replies stop after ``n`` more
     bytes, counted over all connections; with ``cuts`` the connection is then closed. After ``dribble(s)``
     replies arrive at one byte every ``s`` seconds. ``delay_next(s)`` delays only the next new connection.
+    With ``drops_tls``, TLS handshakes never reach the server.
     """
 
-    def __init__(self, target: InstanceKey) -> None:
-        self._target = target
+    def __init__(self, target: InstanceKey, *, drops_tls: bool = False) -> None:
+        self._target, self._drops_tls = target, drops_tls
         self._requests_pass = asyncio.Event()
         self._requests_pass.set()
         self._replies_pass = asyncio.Event()
@@ -108,6 +110,8 @@ class Proxy:
         with contextlib.suppress(OSError):
             while data := await reader.read(65536):
                 await self._requests_pass.wait()
+                if self._drops_tls and _TLS_HELLO in data:
+                    continue
                 writer.write(data)
                 await writer.drain()
             writer.close()
