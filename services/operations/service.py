@@ -89,7 +89,7 @@ class OperationService:
         view = await view_of(())
         master = view.instance(request.key)
         if master is not None and is_failover(request, master):
-            return await self._fail_over(request, view, dry_run=dry_run)
+            return await self._fail_over_when_unlocked(request, view, view_of, dry_run=dry_run)
         change = OperationChange(self._runner, request, view, view_of)
         polled = request.key, request.other, *(replica.key for replica in view.replicas_of(request.key))
         await change.make_plan(polled, is_draft=not dry_run)
@@ -195,6 +195,24 @@ class OperationService:
                 return self._runner.start(change, lease)
             await asyncio.sleep(_POLL_SECONDS)
         return self._runner.start(change, lease)
+
+    async def _fail_over_when_unlocked(
+        self, request: OperationRequest, view: ClusterView, view_of: ViewOf, *, dry_run: bool
+    ) -> OperationResult:
+        """Wait for another operation, such as the policy's, unless it changes who the master is."""
+        deadline = time.monotonic() + _LOCK_SECONDS
+        while True:
+            try:
+                return await self._fail_over(request, view, dry_run=dry_run)
+            except ClusterLockedError:
+                while self._runner.locks.preemptible_lock(view.cluster.id) and time.monotonic() < deadline:
+                    await asyncio.sleep(_POLL_SECONDS)
+                if time.monotonic() >= deadline:
+                    raise
+            view = await view_of(())
+            master = view.instance(request.key)
+            if master is None or master.key != view.cluster.master_key or not is_failover(request, master):
+                raise ChangeRefusedError(f"another operation has just changed {request.key}: look again")
 
     async def _fail_over(
         self, request: OperationRequest, view: ClusterView, *, dry_run: bool

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,8 @@ from services.changes.witness_checks import Witnesses
 from services.config import settings_for_demo
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
+from services.operations.service import OperationService
+from services.planning.operations.request import OperationRequest
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
 from tests.support.changes.fakes import FakeLease
@@ -73,6 +76,29 @@ async def test_a_recovery_waits_for_an_operation_that_holds_its_cluster(store: S
         coordinator.runner.locks.hold("c1", TAKEOVER),
     ):
         pass
+    await coordinator.stop()
+
+
+@pytest.mark.parametrize("master_afterwards", [MASTER, REPLICA])
+async def test_a_requested_failover_waits_for_an_operation_that_leaves_the_master_in_place(
+    store: Store, master_afterwards: InstanceKey
+) -> None:
+    coordinator, views = build_coordinator(store), [view_of()]
+
+    async def latest(_others):
+        return views[-1]
+
+    request = OperationRequest(name="force-master-failover", key=MASTER)
+    with coordinator.runner.locks.hold("c1", "enable-protection of db1:3306"):
+        failover = asyncio.ensure_future(OperationService(coordinator).run(request, FakeLease(), latest))
+        assert not (await asyncio.wait({failover}, timeout=0.2))[0]
+        views.append(replace(views[0], cluster=replace(views[0].cluster, master_key=master_afterwards)))
+    if master_afterwards == MASTER:
+        await wait_until_async(lambda: coordinator.busy_clusters == {"c1"}, 5)
+        failover.cancel()
+    else:
+        with pytest.raises(ChangeRefusedError, match="another operation has just changed"):
+            await failover
     await coordinator.stop()
 
 
