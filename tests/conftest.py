@@ -27,6 +27,8 @@ pytest_plugins = ["tests.runner.selection", "tests.runner.scheduling"]
 
 # A stray call would otherwise start a default Ray, without the guard against outside contact.
 os.environ["RAY_ENABLE_AUTO_CONNECT"] = "0"
+# Many images set this. Every process of every node would then compile the project again.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 # Report the failed assertions of these modules in detail, as for test modules.
 pytest.register_assert_rewrite(
@@ -71,8 +73,9 @@ def mysql_server(mysqld: Mysqld) -> Iterator[StandaloneServer]:
 
 
 @pytest.fixture(scope="session")
-def mariadbd() -> Mysqld:
+def mariadbd(pytestconfig: pytest.Config) -> Mysqld:
     """Return the MariaDB server binary. If it is missing, skip the test, or fail in CI."""
+    assert pytestconfig.getoption("markexpr") != "default", "the default part does not install MariaDB"
     remove_folders_of_killed_runs()
     try:
         return find_mariadbd()

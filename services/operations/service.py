@@ -205,8 +205,7 @@ class OperationService:
             try:
                 return await self._fail_over(request, view, dry_run=dry_run)
             except ClusterLockedError:
-                while self._runner.locks.preemptible_lock(view.cluster.id) and time.monotonic() < deadline:
-                    await asyncio.sleep(_POLL_SECONDS)
+                await asyncio.sleep(_POLL_SECONDS)
                 if time.monotonic() >= deadline:
                     raise
             view = await view_of(())

@@ -8,7 +8,6 @@ added to that file with their duration. Skipped tests are appended to ``FOLDER/s
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +30,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(_Deselector(config.workerinput[PASSED]))
     else:
         folder.mkdir(parents=True, exist_ok=True)
-        config.pluginmanager.register(_Deselector(read_passed(folder)))
+        config.pluginmanager.register(_Deselector(list(read_durations(folder))))
         config.pluginmanager.register(_Recorder(folder))
 
 
@@ -39,24 +38,18 @@ def _lines(file: Path) -> list[str]:
     return file.read_text(encoding="utf-8").splitlines() if file.exists() else []
 
 
-def read_passed(folder: Path) -> list[str]:
-    return [line.partition(" ")[2] for line in _lines(folder / PASSED)]
+def read_durations(folder: Path) -> dict[str, float]:
+    """Return the seconds of each test that has passed."""
+    pairs = (line.split(" ", 1) for line in _lines(folder / PASSED))
+    return {test: float(seconds) for seconds, test in pairs}
 
 
 def count_skips(folder: Path) -> dict[str, int]:
     """Count the skipped tests by their reason. A continued run tries each of them again."""
     reasons = dict(line.split("\t", 1) for line in _lines(folder / SKIPPED))
-    for test in read_passed(folder):
+    for test in read_durations(folder):
         reasons.pop(test, None)
     return dict(sorted(Counter(reasons.values()).items()))
-
-
-def forget_results(folder: Path, is_outdated: Callable[[str], bool]) -> None:
-    """Remove the results of the test files for which ``is_outdated`` holds."""
-    for name, start in ((PASSED, 1), (SKIPPED, 0)):
-        lines = _lines(folder / name)
-        kept = (line for line in lines if not is_outdated(line.partition("::")[0].split(" ")[start]))
-        (folder / name).write_text("".join(f"{line}\n" for line in kept), encoding="utf-8")
 
 
 class _Deselector:

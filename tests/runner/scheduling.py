@@ -9,7 +9,6 @@ from itertools import groupby
 
 import pytest
 
-from tests.runner.selection import COMPUTING_FOLDERS
 from tests.support.paths import ROOT
 
 _FILES_SHARING_A_NODE = (
@@ -46,8 +45,6 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
 
     class ByGroup(LoadFileScheduling):
         def _split_scope(self, nodeid: str) -> str:
-            if config.getoption("--fill-idle-time"):
-                return "computing" if nodeid.startswith(COMPUTING_FOLDERS) else "alone"
             return _group_of(nodeid.partition("::")[0]) or nodeid
 
     return ByGroup(config, log)
@@ -55,11 +52,6 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--reverse", action="store_true", help="run the tests of each file from last to first")
-    parser.addoption(
-        "--fill-idle-time",
-        action="store_true",
-        help="with two workers: run the computing tests in one, and the rest in the other",
-    )
 
 
 @pytest.hookimpl(trylast=True)

@@ -35,6 +35,7 @@ SECRETS = {
 UNIT_NAMES = [file.name for file in sorted(UNITS.glob("*.service"))]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", UNIT_NAMES)
 def test_systemd_analyze_accepts_the_unit(name: str, tmp_path: Path) -> None:
     """Only the unit's syntax is checked, so its programs and users are replaced by local ones."""
@@ -50,6 +51,7 @@ def test_systemd_analyze_accepts_the_unit(name: str, tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.extended
 def test_systemd_analyze_reports_an_invalid_unit(tmp_path: Path) -> None:
     program = shutil.which("systemd-analyze")
     if program is None:

@@ -1,4 +1,4 @@
-"""Each promise in tests/promises.md is tested on real servers in every default run."""
+"""Each promise in tests/promises.md is tested on real servers in every run of CI."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.runner.parts import DEFAULT
+from tests.runner.parts import CORE_IDS, CORE_TESTS, WITHOUT_LONG
 from tests.support.nodes.releases import RELEASES
 from tests.support.paths import ROOT
 from tests.unit.cited_tests import cited_tests, missing_tests
@@ -46,11 +46,19 @@ def test_all_cited_tests_exist() -> None:
     assert missing_tests(TESTS) == []
 
 
+def test_the_default_part_names_a_test_of_each_of_the_four_promises_and_two_gates() -> None:
+    guarantees = (ROOT / "docs" / "concepts" / "guarantees.md").read_text(encoding="utf-8")
+    assert list(CORE_TESTS) == [*re.findall(r"^\d\. \*\*(.+?)\.\*\*", guarantees, re.MULTILINE), *GATES]
+    assert missing_tests(" ".join(f"`{test.partition('[')[0]}`" for test in CORE_IDS)) == []
+
+
 @pytest.mark.slow
-def test_the_default_suite_runs_the_first_test_of_each_entry_on_real_servers() -> None:
+@pytest.mark.extended
+def test_ci_runs_the_first_test_of_each_entry_on_real_servers() -> None:
     first = {entry: tests[0] for entry, tests in cited_tests(TESTS).items()}
-    marks = f"{DEFAULT.marks} and essential and real_servers"
-    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", marks, *set(first.values())]
+    marks = f"{WITHOUT_LONG} and essential and real_servers"
+    tests = {*first.values(), *(test.partition("[")[0] for test in CORE_IDS)}
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-m", marks, *tests]
     collected = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=600, check=True)
     lines = collected.stdout.splitlines()
     cases = {
@@ -58,6 +66,7 @@ def test_the_default_suite_runs_the_first_test_of_each_entry_on_real_servers() -
     }
 
     assert [entry for entry in first if not cases[entry]] == []
+    assert set(CORE_IDS) <= set(lines)
     required = {
         "Released stores": RELEASES,
         "MariaDB backend": ["mariadb"],

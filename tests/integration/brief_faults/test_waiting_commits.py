@@ -18,7 +18,7 @@ from tests.support.nodes.node import orchestray
 
 pytestmark = pytest.mark.long
 
-RESUME_SECONDS = 10  # even with the margin for a busy machine, less than a replica's own minute
+RESUME_SECONDS = 10  # the promise itself, so it gets no margin
 
 
 def start_crowd(cluster, **settings):
@@ -44,7 +44,7 @@ def show(cluster):
 
 
 def assert_resumes(cluster, master, max_connections="40"):
-    cluster.wait_for_write(RESUME_SECONDS)
+    cluster.wait_for_write(RESUME_SECONDS, margin=1)
     cluster.until(lambda: master.variable("max_connections") == max_connections)
     cluster.until(lambda: not cluster.client("tags", "-i", master.key).stdout.strip())
     cluster.writers.stop()
@@ -104,7 +104,7 @@ def test_the_leader_keeps_a_way_in_that_a_privileged_application_cannot_take(ser
         with cut_off(master):
             cluster.until(lambda: is_full(master, cluster))
             assert cluster.writers.are_blocked_for(12)
-        cluster.wait_for_write(RESUME_SECONDS)
+        cluster.wait_for_write(RESUME_SECONDS, margin=1)
         cluster.until(lambda: master.variable("max_connections") == "40")
         with cluster.node_down(), cut_off(master):
             cluster.until(lambda: cluster.writers.are_blocked_for(2) and is_full(master, cluster))
@@ -208,7 +208,7 @@ def test_a_replica_that_cannot_reach_the_successor_at_first_is_kept(server_binar
         cluster.until(lambda: is_full(new, cluster))
         cluster.until(lambda: cluster.node.api("audit-recovery")[0]["RecoveryEndTimestamp"])
         fault.close()
-        cluster.wait_for_write(RESUME_SECONDS)
+        cluster.wait_for_write(RESUME_SECONDS, margin=1)
         assert not cluster.node.api("audit-recovery")[0]["LostReplicas"]
         cluster.until(lambda: new.variable("max_connections") == "40")
         cluster.assert_no_data_loss()
@@ -392,7 +392,7 @@ def test_a_replica_whose_sql_thread_waits_for_a_lock_is_reconnected(server_binar
             cluster.wait_for_write()
             with cut_off(master, "drop"):
                 assert cluster.writers.are_blocked_for(16)
-            cluster.wait_for_write(RESUME_SECONDS)
+            cluster.wait_for_write(RESUME_SECONDS, margin=1)
             assert not (cluster.is_mariadb and cluster.operations("release-commits"))
         assert_resumes(cluster, master)
 

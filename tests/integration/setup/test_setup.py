@@ -6,6 +6,7 @@ import signal
 import socket
 import stat
 import subprocess
+import sys
 from contextlib import contextmanager
 
 import pytest
@@ -16,7 +17,7 @@ from tests.integration.setup.person import ADMIN_PASSWORD, Person, assert_refuse
 from tests.support.changes.dba_actions import execute, is_writable
 from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.writing_client import writing
-from tests.support.nodes.node import ORCHESTRAY, orchestray
+from tests.support.nodes.node import orchestray
 from tests.support.waiting import wait_until
 
 long = pytest.mark.long
@@ -211,6 +212,16 @@ def test_it_refuses_what_the_plan_does_not_cover(mariadbd, tmp_path):
         assert_refused(person, *person.answers, saying="refuses the administrator's login")
 
 
+SIGNALLED_SETUP = """
+import signal, sys
+from api.cli.main import main
+from api.cli.setup.waits import Waits
+Waits.for_relay_log = lambda *_: signal.raise_signal(int(sys.argv[1]))
+sys.exit(main(sys.argv[2:]))
+"""
+"""It gets the signal while the IO thread is stopped. One from outside could come too late."""
+
+
 @long
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGINT])
 def test_an_interrupted_run_restarts_the_thread_that_it_has_stopped(mariadbd, tmp_path, ending):
@@ -221,15 +232,10 @@ def test_an_interrupted_run_restarts_the_thread_that_it_has_stopped(mariadbd, tm
         replica = person.topology.replicas[0]
         execute(replica, "STOP REPLICA", "CHANGE MASTER TO MASTER_CONNECT_RETRY = 60", "START REPLICA")
         await_replication(replica, client)
-        command = [ORCHESTRAY, *person.words(*person.answers)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-            assert any(line.startswith(f"{replica.key}: stop receiving") for line in process.stdout)
-            while (
-                replica.query("SHOW SLAVE STATUS")[0]["Slave_IO_Running"] == "Yes" and process.poll() is None
-            ):
-                pass
-            process.send_signal(ending)
-            process.communicate()
+        command = [sys.executable, "-c", SIGNALLED_SETUP, str(int(ending)), *person.words(*person.answers)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+        assert done.returncode == 1 and "interrupted" in done.stderr
+        assert done.stdout.splitlines()[-1].startswith(f"{replica.key}: stop receiving")
         await_replication(replica, client)
 
 

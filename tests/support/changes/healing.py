@@ -20,7 +20,7 @@ from services.sandbox.topology import TopologySpec
 from tests.support.folders import short_directory
 from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
-from tests.support.waiting import wait_until
+from tests.support.waiting import MARGIN, wait_until
 
 EXAMPLE = Path(__file__).parents[3] / "deploy" / "mariadb-rebuild"
 ZONE_QUERY = "SELECT zone FROM app.zones WHERE port = @@port"
@@ -100,10 +100,15 @@ class Writers:
         for thread in self._threads:
             thread.join(30)
 
-    def wait_for_write(self, seconds=20, describe=""):
+    def wait_for_write(self, seconds=20, describe="", margin=MARGIN):
         """Wait until a write that begins after this call is acknowledged, and return the seconds waited."""
         began, first = time.monotonic(), next(self._rows)
-        wait_until(lambda: any(row > first for row, _, _ in self.acknowledged[-20:]), seconds, describe)
+        wait_until(
+            lambda: any(row > first for row, _, _ in self.acknowledged[-20:]),
+            seconds,
+            describe,
+            margin=margin,
+        )
         return time.monotonic() - began
 
     def are_blocked_for(self, seconds):
@@ -220,8 +225,8 @@ class SelfHealingCluster:
         self.writers = Writers(self.servers, self.topology.accounts.application, None, pause=0.15, timeout=8)
         self._cleanups.callback(self.writers.stop)
 
-    def wait_for_write(self, seconds=20):
-        return self.writers.wait_for_write(seconds, self.diagnostics)
+    def wait_for_write(self, seconds=20, margin=MARGIN):
+        return self.writers.wait_for_write(seconds, self.diagnostics, margin)
 
     def diagnostics(self):
         return self.node.log_text[-9000:] if self.node else ""

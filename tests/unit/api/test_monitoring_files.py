@@ -84,6 +84,7 @@ def _run_promtool(*words: object) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.extended
 def test_the_alert_rules_pass_promtool_check_and_test(tmp_path: Path) -> None:
     template = (ROOT / "tests" / "data" / "prometheus" / "rules.test.yml").read_text(encoding="utf-8")
     test = tmp_path / "rules.test.yml"
@@ -92,6 +93,7 @@ def test_the_alert_rules_pass_promtool_check_and_test(tmp_path: Path) -> None:
     _run_promtool("test", "rules", test)
 
 
+@pytest.mark.extended
 def test_each_finding_fires_one_alert_of_its_severity(tmp_path: Path) -> None:
     """Each code gets a cluster of its own. A code that no rule knows stands for a future one."""
     severities = {code.value: str(row.consequence.severity) for code, row in CATALOG.items()}
@@ -116,6 +118,7 @@ def test_each_finding_fires_one_alert_of_its_severity(tmp_path: Path) -> None:
     _run_promtool("test", "rules", test)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("series", "alert"),
     [

@@ -75,6 +75,7 @@ def _haproxy_complaints(*files: Path) -> str:
     return done.stdout + done.stderr if done.returncode or "WARNING" in done.stderr else ""
 
 
+@pytest.mark.extended
 def test_haproxy_accepts_the_template_alone_and_after_defaults_for_http(tmp_path: Path) -> None:
     assert _haproxy_complaints(_HAPROXY / "routing.cfg") == ""
     existing = tmp_path / "haproxy.cfg"
@@ -82,6 +83,7 @@ def test_haproxy_accepts_the_template_alone_and_after_defaults_for_http(tmp_path
     assert _haproxy_complaints(existing, _HAPROXY / "routing.cfg") == ""
 
 
+@pytest.mark.extended
 def test_only_a_listener_that_asks_for_the_mysql_check_inherits_it(tmp_path: Path) -> None:
     """HAProxy 3.2 warns if the agent's listener inherits it. In 2.6 only inherited timeouts reveal that."""
     listeners = tmp_path / "haproxy.cfg"
@@ -98,6 +100,7 @@ def _filled(*clusters: ProxiedCluster) -> str:
     return fill_template((_HAPROXY / "routing.cfg").read_text(), clusters, nodes)
 
 
+@pytest.mark.extended
 def test_haproxy_accepts_several_clusters_with_awkward_names(tmp_path: Path) -> None:
     servers = [InstanceKey("::1", 3306), InstanceKey("127.0.0.1", 3306), InstanceKey("127.0.0.1", 3307)]
     aliases = ("eu/shop", "eu shop", 'a"$HOME\\#é')

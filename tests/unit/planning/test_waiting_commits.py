@@ -49,6 +49,7 @@ def test_a_replica_that_retries_after_a_transient_error_is_restarted(errno):
         {"receiver_state": ThreadState.STOPPED},
         {"maintenance": "dba: work"},
         {"is_downtimed": True},
+        {"is_retired": True},
         {"stored_user": ""},
         {"is_last_check_valid": False},
         {"semi_sync_replica_enabled": False, "sql_delay_seconds": 60},
@@ -56,6 +57,12 @@ def test_a_replica_that_retries_after_a_transient_error_is_restarted(errno):
 )
 def test_other_replicas_are_left_alone(facts):
     assert restarted(WAITING, replace(RETRYING, **facts)) == []
+
+
+def test_the_policy_confirms_that_commits_wait_before_it_restarts_anything():
+    confirm, restart = due_reconnects(WAITING, (WAITING, RETRYING), POLICY)
+    assert (confirm.kind, confirm.instance, confirm.required) == (StepKind.CONFIRM_BLOCKED, WAITING.key, True)
+    assert confirm.options.needs_waiting_commits and confirm.stage < restart.stage
 
 
 def test_a_restarted_replica_is_reconnected_so_that_the_policy_can_enlist_it():
@@ -74,6 +81,7 @@ def test_a_running_thread_is_suspected_only_if_enough_seem_connected():
         replace(WAITING, commit_wait=None),
         replace(WAITING, read_only=True),
         replace(WAITING, is_downtimed=True),
+        replace(WAITING, is_galera_node=True),
         replace(WAITING, cluster_record=ClusterRecord()),
         failing(CheckOutcome.SILENT),
         failing(CheckOutcome.STALLED),
