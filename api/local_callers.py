@@ -52,7 +52,8 @@ async def why_stranger(node: Node, origin: Origin) -> str:
     if origin.user_id is None:
         return f"{origin.peer} is not known as a process of this host"
     if origin.user_id not in (0, os.geteuid()) and os.getegid() not in await groups_of(origin.user_id):
-        return f"the user {origin.user_id} is not in the group {os.getegid()}"
+        group = (await groups_of(os.geteuid())).get(os.getegid(), os.getegid())
+        return f"the user {origin.user_id} is not in the group {group}; `usermod -aG {group} USER` adds it"
     return why_foreign_host(node, origin)
 
 

@@ -118,7 +118,7 @@ class Gateway:
             )
             config.load()
             if config.ssl is not None:
-                prepare_tls(config.ssl, settings)
+                prepare_tls(config.ssl, settings, self._note_plain_http)
             self._server = uvicorn.Server(config)
             self._server.capture_signals = contextlib.nullcontext  # signals belong to Ray's worker
             self._server.main_loop = partial(_wait_until_stopped, self._server, self._stopping)
@@ -132,6 +132,10 @@ class Gateway:
                 if agent is not None:
                     agent.close()
                 await node.close()
+
+    def _note_plain_http(self) -> None:
+        if self._agent is not None:
+            self._agent.note_plain_http()
 
     async def _start_agent(self, node: ApiNode, settings: Settings) -> asyncio.Server | None:
         """Start the HAProxy agent if it is configured. It runs only on the head node."""

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
+from collections.abc import Callable
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, ClassVar
@@ -21,7 +22,7 @@ from services.config import Settings
 from services.host.limits import raise_open_file_limit
 from services.host.ports import unmapped
 from services.host.socket_owner import PEER_USER, peer_user
-from services.host.tls_errors import isolate_errors
+from services.host.tls_errors import IsolatedSession
 from services.host.tls_files import current_context, file_stamp
 from services.model.request_errors import MAX_HEAD_BYTES
 
@@ -48,9 +49,19 @@ def listener_options(settings: Settings) -> dict[str, Any]:
     return options
 
 
-def prepare_tls(listening: ssl.SSLContext, settings: Settings) -> None:
+def prepare_tls(listening: ssl.SSLContext, settings: Settings, on_plain_http: Callable[[], None]) -> None:
     """Isolate the connections' errors, and make each handshake use the current certificate files."""
-    isolate_errors(listening)
+
+    class Session(IsolatedSession):  # asyncio reports no failed handshake to the server
+        def do_handshake(self) -> None:
+            try:
+                super().do_handshake()
+            except ssl.SSLError as error:
+                if getattr(error, "reason", "") == "HTTP_REQUEST":
+                    on_plain_http()
+                raise
+
+    listening.sslobject_class = Session
     files = settings.SSLCertFile, settings.SSLPrivateKeyFile, settings.SSLCAFile * settings.UseMutualTLS
 
     def make() -> ssl.SSLContext:

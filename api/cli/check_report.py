@@ -153,6 +153,8 @@ def cluster_reports(
 def _setup_issues(plan: SetupPlan) -> Iterator[Advice]:
     for risk in plan.risks:
         yield issue(risk.message, risk.fix, is_planned=not plan.limit)
+    if plan.tls_problem:
+        yield plan.tls_problem
     if plan.policy_problem:
         fix = 'add a replica, or set "OnLastReplicaLost": "continue"'
         yield issue(plan.policy_problem, fix, is_planned=plan.adds_continue)

@@ -15,7 +15,7 @@ from functools import wraps
 
 def isolate_errors(context: ssl.SSLContext) -> ssl.SSLContext:
     """Make the context's sockets and asyncio streams independent of the error queue, and return it."""
-    context.sslsocket_class, context.sslobject_class = _Socket, _Stream
+    context.sslsocket_class, context.sslobject_class = _Socket, IsolatedSession
     return context
 
 
@@ -64,7 +64,7 @@ class _Socket(ssl.SSLSocket):
     unwrap = _with_empty_queue(ssl.SSLSocket.unwrap)
 
 
-class _Stream(ssl.SSLObject):
+class IsolatedSession(ssl.SSLObject):
     """asyncio uses this class. Its handshake needs no help, because it never touches a socket."""
 
     read = _with_empty_queue(ssl.SSLObject.read)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 
 from services.config import Settings
 from services.inspection.proxy_survey import proxy_steps
+from services.model.advice import NO_ADVICE, Advice
 from services.model.instance import Instance
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.connection import Connection, Row
@@ -54,6 +55,7 @@ class SetupPlan:
     policy_problem: str = ""
     adds_continue: bool = False
     """Whether the steps set ``OnLastReplicaLost``, which fixes ``policy_problem``."""
+    tls_problem: Advice = NO_ADVICE
     notes: Sequence[str] = ()
     due_restart: str = ""
     servers: Sequence[ServerSetup] = ()
@@ -90,10 +92,11 @@ async def read_setup_plan(
     setups = {setup.instance.key: setup for setup in results if setup is not None}
     steps = grant_steps(master, list(setups.values()))
     notes = list(_password_notes(setups.values()))
+    plan = SetupPlan(steps, tls_problem=_tls_problem(setups.values()), notes=notes)
     if master.in_group:
-        return SetupPlan(steps, notes=notes)
+        return plan
     unread = (f"{server.key} cannot be read" for server in servers if server.key not in setups)
-    plan = SetupPlan(steps, next(unread, "") or obstacle, notes=notes)
+    plan = replace(plan, limit=next(unread, "") or obstacle)
     own, replicas = setups.pop(master.key, None), list(setups.values())
     if own is not None and len(servers) > 1:
         plan = replace(plan, risks=boot_risks(own, replicas, goal), notes=[*notes, *boot_notes(own, goal)])
@@ -119,9 +122,13 @@ def _credentials_query(settings: Settings) -> str:
     return "" if settings.ReplicationUser else settings.ReplicationCredentialsQuery
 
 
-def _password_notes(servers: Collection[ServerSetup]) -> Iterator[str]:
+def _tls_problem(servers: Collection[ServerSetup]) -> Advice:
     if failing := [server for server in servers if server.tls_failure]:
-        yield str(tls_failure_advice([server.instance.key for server in failing], failing[0].tls_failure))
+        return tls_failure_advice([server.instance.key for server in failing], failing[0].tls_failure)
+    return NO_ADVICE
+
+
+def _password_notes(servers: Collection[ServerSetup]) -> Iterator[str]:
     if any(server.has_credentials_row for server in servers):
         yield (
             f"any account that can read {CREDENTIALS_TABLE} or the binary log can read the replication "

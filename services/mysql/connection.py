@@ -457,7 +457,7 @@ class Connection:
     def require_privacy(self) -> None:
         """Call this before a password is sent or read. Raises StatementError."""
         if self.tls_failure:
-            raise StatementError(self.key, str(tls_failure_advice([self.key], self.tls_failure)), TLS_FAILED)
+            raise StatementError(self.key, str(tls_failure_advice([self.key], self.tls_failure)), 0)
 
     @property
     def closed(self) -> bool:

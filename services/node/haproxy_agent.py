@@ -207,6 +207,9 @@ class HAProxyAgent:
             )
         return self.connections <= self._max_connections
 
+    def note_plain_http(self) -> None:
+        self._refused.note_plain_http(time.monotonic())
+
     def health_warnings(self) -> Iterator[str]:
         return self._refused.warnings(time.monotonic())
 

@@ -35,6 +35,7 @@ LAST_TRY_STARTS_SECONDS = 30.0
 LEADER_CHECK_SECONDS = 1.0
 MAX_REPLY_BYTES = 256 * 1024 * 1024
 
+_ANSWERS_WITHOUT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 _AMBIGUOUS_STATUSES = frozenset({502, 504})
 """Statuses from a proxy that has already forwarded the request, which may therefore have been executed."""
 
@@ -56,7 +57,9 @@ class _NoReplyError(Exception):
 
     @property
     def tls_advice(self) -> str:
-        """Return the cause and the fix if the server's certificate was refused, or ""."""
+        """Return the cause and the fix if TLS failed in a way that no retry mends, or ""."""
+        if isinstance(self.__cause__, ssl.SSLError) and self.__cause__.reason in _ANSWERS_WITHOUT_TLS:
+            return ". It answers without TLS: use http://, or restart the node if you have just set UseSSL"
         if not isinstance(self.__cause__, ssl.SSLCertVerificationError):
             return ""
         return (

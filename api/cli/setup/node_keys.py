@@ -8,6 +8,7 @@ import socket
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
+from ipaddress import ip_network
 from typing import Any
 from urllib.parse import quote
 
@@ -103,7 +104,7 @@ def add_names(config: ConfigFile, servers: Iterable[Instance], alias: str) -> No
 
 
 def _add_agent(config: ConfigFile, options: Options, settings: Settings) -> None:
-    if options.proxy and is_api_local(settings):
+    if is_api_local(settings) and not all(map(_is_own_address, options.proxy)):
         raise SetupError(
             f"an HAProxy on another host needs the API, but {config.path} keeps that on this host: set "
             '"ListenAddress": ":3000" with authentication, and any HAProxyAgentAddress to ":3307" '
@@ -112,7 +113,19 @@ def _add_agent(config: ConfigFile, options: Options, settings: Settings) -> None
     if options.proxy or (settings.RaftEnabled and not config.has("HAProxyAgentAddress")):
         own = () if settings.HAProxyAgentAllowedNetworks else LOOPBACK_NETWORKS
         config.add_items("HAProxyAgentAllowedNetworks", (*options.proxy, *own))
-    config.add("HAProxyAgentAddress", ":3307" if options.proxy or settings.RaftEnabled else "127.0.0.1:3307")
+    is_shared = settings.RaftEnabled or (options.proxy and not is_api_local(settings))
+    config.add("HAProxyAgentAddress", ":3307" if is_shared else "127.0.0.1:3307")
+
+
+def _is_own_address(network: str) -> bool:
+    parsed = ip_network(network, strict=False)
+    with (
+        suppress(OSError),
+        socket.socket(socket.AF_INET6 if parsed.version == 6 else socket.AF_INET) as probe,
+    ):
+        probe.bind((str(parsed.network_address), 0))
+        return parsed.num_addresses == 1
+    return False
 
 
 def _alias_at_node(found: FoundCluster, settings: Settings) -> str:

@@ -110,7 +110,7 @@ class Remainder:
         yield from (files := self._files())
         if files and any(step.need is Need.OPTION_FILE for step in self._proposal.steps):
             yield self._again("confirm that, since SQL cannot show it", "--options-installed")
-        if self._settings.HAProxyAgentAddress and starting:
+        if self._settings.HAProxyAgentAddress and (starting or self._options.drop_open_account):
             yield self._haproxy()
         if self._proposal.plan.due_restart:
             text = f"{self._proposal.plan.due_restart}. That switches the master, and cuts its connections"

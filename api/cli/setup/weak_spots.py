@@ -22,7 +22,14 @@ _CHECK_HOSTS = (
     f"SELECT Host AS host FROM mysql.user WHERE User = '{CHECK_USER}' AND authentication_string = ''"  # noqa: S608
 )
 PROXIES_FOLLOW = "every proxy then needs the new configuration from `orchestray template haproxy --cluster`"
-_ROTATE = "binary logs and backups still have that password, so change it too"
+_UNNAMED_PROXIES = (
+    "every proxy that is left without an account first needs the new configuration from `orchestray template "
+    "haproxy --cluster`, or its checks fail to log in"
+)
+_ROTATE = (
+    "binary logs and backups still have that password, so change it too, and save the new one with "
+    "`orchestray setup --replication-password-file FILE`"
+)
 
 
 class Offer(NamedTuple):
@@ -62,7 +69,7 @@ class WeakSpots:
             yield self._sql("drop the table with the replication password", lines, f"{cost}; {_ROTATE}")
         if self._has_account and self._options.drop_open_account:
             lines = (f"DROP USER IF EXISTS '{CHECK_USER}'@'%'",)
-            yield self._sql("drop the account with which any host can log in", lines, PROXIES_FOLLOW)
+            yield self._sql("drop the account with which any host can log in", lines, _UNNAMED_PROXIES)
 
     def _sql(self, text: str, lines: tuple[str, ...], cost: str) -> SetupStep:
         return SetupStep(Action.SQL, text, (self._master,), lines, cost=cost)
@@ -77,8 +84,8 @@ class WeakSpots:
         if self._has_account:
             yield Offer(
                 "--drop-open-account",
-                f"drop {CHECK_USER}@%, with which any host can log in; name each proxy with --proxy; "
-                + PROXIES_FOLLOW,
+                f"drop {CHECK_USER}@%, with which any host can log in; name each proxy's address with "
+                f"--proxy, also this host's; {_UNNAMED_PROXIES}",
             )
         if not (self._settings.UseSSL or is_api_local(self._settings)):
             yield Offer(

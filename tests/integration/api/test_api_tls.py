@@ -105,3 +105,9 @@ def test_the_client_names_the_fix_for_an_unknown_ca_and_for_a_url_without_tls(
     assert "set SSL_CERT_FILE" in orchestray(*command).stderr
     assert orchestray(*command, environment={"SSL_CERT_FILE": str(authority.file)}).returncode == 0
     assert "use https://" in orchestray("-c", "clusters", "-U", node.url).stderr
+
+
+def test_the_client_says_so_if_the_node_lacks_tls(make_node):
+    node = make_node().start()
+    done = orchestray("show", "-U", node.url.replace("http:", "https:"))
+    assert "It answers without TLS" in done.stdout + done.stderr

@@ -1,5 +1,6 @@
 """A connection that can carry a password uses the TLS that a server offers, without requiring it."""
 
+import json
 import re
 import shutil
 
@@ -65,7 +66,8 @@ def test_a_failing_handshake_is_reported_and_stops_a_takeover_but_no_failover(cl
     cluster.until(lambda: "MySQLTopologyPreferTLS" in str(cluster.node.api("health")["Warnings"]), 45)
     shown = orchestray("show", "--config", str(cluster.node.config))
     assert shown.returncode == 1 and "MySQLTopologyPreferTLS" in shown.stdout
-    assert "MySQLTopologyPreferTLS" in orchestray("check", "--config", str(cluster.node.config)).stdout
+    checked = json.loads(orchestray("check", "--json", "--config", str(cluster.node.config)).stdout)
+    assert "MySQLTopologyPreferTLS" in str(checked["Clusters"][0]["Problems"])
 
     refused = take_over(cluster, master, replica)
 

@@ -111,3 +111,20 @@ def test_the_table_is_not_dropped_under_a_node_that_reads_it(person, make_node):
     refused = person.run(*person.answers, "--drop-password-table")
     assert refused.returncode == 1 and "reload every node" in refused.stderr
     assert "Nothing was changed" in refused.stderr
+
+
+@pytest.mark.long
+def test_a_proxy_on_the_nodes_host_gets_an_account_without_opening_the_node(person):
+    person.topology.master.execute("CREATE USER haproxy@'%'")
+    person.complete()
+
+    done = person.run(*person.answers, "--proxy", "127.0.0.5", "--drop-open-account")
+
+    assert done.returncode == 0 and "template haproxy --cluster main" in done.stdout
+    assert check_hosts(person.topology.master) == {"127.0.0.5"}
+    settings = person.settings()
+    assert (settings["ListenAddress"], settings["HAProxyAgentAddress"]) == (
+        "127.0.0.1:3000",
+        "127.0.0.1:3307",
+    )
+    assert person.run(*person.answers, "--proxy", "192.0.2.7").returncode == 1

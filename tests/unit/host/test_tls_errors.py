@@ -45,7 +45,7 @@ def own_contexts(user, files):
         return [end.certificate if user == "raft certificate" else end.secret for end in ends]
     server = stock_contexts(files)[0]
     settings = Settings(SSLCertFile=str(files.certificate), SSLPrivateKeyFile=str(files.key))
-    prepare_tls(server, settings)
+    prepare_tls(server, settings, lambda: None)
     return server, client_context(str(files.authority)) if user == "HTTP" else tls_context(TlsFiles())
 
 
