@@ -20,6 +20,7 @@ from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.sqlite import SQLiteDatabase
 from tests.support.backends.pairs import WITH_PAIR, Pair
+from tests.support.changes.healing import SelfHealingCluster
 from tests.support.folders import remove_folders_of_killed_runs
 from tests.support.mysql.servers import Stage, StandaloneServer
 
@@ -203,6 +204,12 @@ def forget_round_trips() -> None:
     """Keep a distant host of an earlier test from extending the timeouts of this one."""
     round_trips._by_host.clear()
     round_trips._slowest_round_trip.cache_clear()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    marks = {mark.name for mark in item.iter_markers()}
+    SelfHealingCluster.uses_ray = "long" not in marks or not marks.isdisjoint(("essential", "with_ray"))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -44,6 +44,7 @@ async def test_stale_views_and_polls_start_no_second_recovery(make_cluster, tmp_
         assert len(await node.recoveries()) == len(node.messages_containing(": recovering")) == 1
 
 
+@pytest.mark.with_ray
 @pytest.mark.long
 def test_a_failover_during_which_the_topology_actor_stalls_is_not_repeated(server_binary, tmp_path):
     with self_healing_cluster(server_binary) as cluster:

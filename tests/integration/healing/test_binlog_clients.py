@@ -126,6 +126,7 @@ def test_an_unreadable_transaction_makes_the_connections_unknown(kind, body):
     assert clients.share_a_connection is None
 
 
+@pytest.mark.with_ray
 @pytest.mark.long
 @pytest.mark.parametrize("is_confirmed", [False, True], ids=["waiting", "confirmed"])
 def test_a_master_with_compression_is_rebuilt_only_if_its_commits_were_waiting(server_binary, is_confirmed):

@@ -222,6 +222,7 @@ def test_a_rebuild_stops_waiting_for_a_server_that_is_forgotten(mysqld):
         assert f"cancelled by the removal of {target.key}" in str(wait_for_rebuild_end(cluster)["Errors"])
 
 
+@pytest.mark.with_ray
 @long
 def test_the_next_leader_completes_a_rebuild_and_restores_the_delay(mysqld):
     with self_healing_cluster(mysqld, options=WITH_PROGRESS) as cluster:
@@ -260,6 +261,7 @@ def test_a_rebuild_ends_when_its_target_crashes_during_the_clone(mysqld):
         assert (wait_for_rebuild_end(cluster)["State"], cluster.source_of(target)) == ("done", master.port)
 
 
+@pytest.mark.with_ray
 @long
 def test_the_next_leader_waits_for_a_server_that_is_restarting_after_its_clone(mysqld):
     with self_healing_cluster(mysqld, options=WITH_PROGRESS) as cluster:

@@ -36,6 +36,7 @@ def starved(process):
         thread.join(10)
 
 
+@pytest.mark.with_ray
 def test_a_starved_node_slows_its_polls_blames_no_server_and_fails_over_without_loss(server_binary):
     with ExitStack() as cleanups:
         spec = TopologySpec(replicas=2, self_healing=True)

@@ -111,6 +111,7 @@ def test_a_master_that_cannot_be_rewound_is_copied_or_reported(server_binary, po
         )
 
 
+@pytest.mark.with_ray
 @pytest.mark.parametrize("victim", ["server", "leader"])
 def test_it_continues_after_a_kill_that_follows_any_step(server_binary, victim):
     with rewindable_cluster(server_binary) as cluster:
@@ -147,6 +148,7 @@ def test_a_failed_verification_leaves_it_tagged_until_the_copy(server_binary):
         assert_same_rows(cluster)
 
 
+@pytest.mark.with_ray
 @pytest.mark.parametrize("release", ["", "fdc398e2"])
 def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary, tmp_path, release):
     with rewindable_cluster(server_binary, 3) as cluster:

@@ -64,6 +64,7 @@ def restart(cluster):
     complete(cluster, "rolling restart", run, lambda: before.isdisjoint(starts_of(cluster.servers)))
 
 
+@pytest.mark.with_ray
 def test_each_job_succeeds_or_says_what_it_did_and_succeeds_when_repeated(mariadbd):
     with ExitStack() as cleanup:
         cluster = cleanup.enter_context(self_healing_cluster(mariadbd))

@@ -22,6 +22,7 @@ def cluster(server_binary):
         yield cluster
 
 
+@pytest.mark.with_ray
 def test_a_takeover_waits_for_a_busy_topology_actor(cluster):
     old, pid = cluster.master(), cluster.node.actor("topology").pid
     os.kill(pid, signal.SIGSTOP)
@@ -33,6 +34,7 @@ def test_a_takeover_waits_for_a_busy_topology_actor(cluster):
     assert cluster.master() is not old
 
 
+@pytest.mark.with_ray
 def test_a_retirement_that_loses_its_leader_is_completed_by_the_next_one(cluster):
     server, leader = cluster.servers[2], cluster.node.actor("leader").pid
     with ThreadPoolExecutor() as pool, server.root() as link:
@@ -46,6 +48,7 @@ def test_a_retirement_that_loses_its_leader_is_completed_by_the_next_one(cluster
     assert str(server.key) in cluster.client("tagged", "--tag", "retired").stdout
 
 
+@pytest.mark.with_ray
 def test_a_retirement_waits_for_a_topology_actor_that_stalls_at_its_end(cluster):
     server, pid = cluster.servers[2], cluster.node.actor("topology").pid
     with ThreadPoolExecutor() as pool, server.root() as link:

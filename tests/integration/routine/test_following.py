@@ -13,6 +13,7 @@ from tests.support.nodes.node import orchestray
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.with_ray
 def test_an_interrupted_takeover_reports_how_it_ended(server_binary, tmp_path):
     with self_healing_cluster(server_binary) as cluster, ThreadPoolExecutor(1) as pool:
         reached = tmp_path / "reached"

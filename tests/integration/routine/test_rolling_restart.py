@@ -227,6 +227,7 @@ def test_if_the_master_dies_it_is_replaced_and_the_job_stops(server_binary, tmp_
         cluster.assert_no_data_loss()
 
 
+@pytest.mark.with_ray
 def test_it_outlasts_the_leader_and_excludes_a_second_job(server_binary, tmp_path):
     with self_healing_cluster(server_binary) as cluster:
         old = cluster.start_node(**SETTINGS).wait_settled()

@@ -22,6 +22,7 @@ def set_link(zone, state):
     subprocess.run([*zone.command_prefix, "ip", "link", "set", "wire", state], check=True, timeout=10)
 
 
+@pytest.mark.with_ray
 def test_writes_resume_after_the_loss_of_each_zone_in_turn(server_binary):
     """In turn: the master's zone loses power, the next master's is cut off, and the third loses power."""
     if reason := why_no_namespaces():

@@ -33,6 +33,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
 from tests.support.mysql.servers import Stage
+from tests.support.nodes.forked_node import ForkedNode
 from tests.support.waiting import MARGIN, wait_until
 
 ORCHESTRAY = str(Path(sys.executable).with_name("orchestray"))
@@ -161,10 +162,12 @@ class Node:
         environment: Mapping[str, str] | None = None,
         command_prefix: Sequence[str] = (),
         program: Sequence[str] = (sys.executable, ORCHESTRAY),
+        uses_ray: bool = True,
     ) -> None:
         """Configure the node without starting it.
 
         ``program`` is the ``orchestray`` command, and ``command_prefix`` runs it on another host.
+        Without ``uses_ray``, all actors share one process, and neither has any effect.
         """
         self.folder = folder
         self.port = free_port()
@@ -178,7 +181,8 @@ class Node:
         self._options = options
         self.command_prefix, self._command = command_prefix, (*command_prefix, *program)
         self._environment = {**self.tracker.environment, **(environment or {})}
-        self._process: subprocess.Popen[bytes] | None = None
+        self._uses_ray = uses_ray
+        self._process: subprocess.Popen[bytes] | ForkedNode | None = None
         self.release: Path | None = None
         """The folder of an earlier release, whose code the next start runs."""
         self.settings: dict[str, object] = {
@@ -208,6 +212,12 @@ class Node:
     def launch(self) -> Node:
         """Start the node without waiting, and discard the output of an earlier run."""
         self.output.unlink(missing_ok=True)
+        if not self._uses_ray:
+            assert not self.release, "mark this test with_ray"
+            words = ["serve", "--config", str(self.config), *self._options]
+            self._process = ForkedNode(words, self.output, self._environment)
+            self.tracker.session = self._process.pid
+            return self
         self._process = spawn(
             [
                 *self._command,
@@ -390,6 +400,7 @@ class Node:
 
     def actors(self, kind: str) -> list[Process]:
         """Return the running processes of one kind of actor."""
+        assert self._uses_ray, "mark this test with_ray"
         actor_class = _ACTORS[kind]
         found = []
         for pid, title in self.tracker.processes().items():

@@ -26,8 +26,8 @@ from actors.spec import Configuration, NodeSpec
 from services.host.ports import free_port
 from services.model.keys import InstanceKey
 from services.model.request_errors import NotLeaderError, RefusedError, UnavailableError, UnknownInstanceError
+from tests.support.nodes.ray_in_process import RayInProcess
 from tests.support.waiting import wait_until_async
-from tests.unit.actors.ray_in_process import RayInProcess
 
 
 class RunningNode:
@@ -91,7 +91,7 @@ async def running_node(
     folder: Path, patch: pytest.MonkeyPatch, **settings: Any
 ) -> AsyncIterator[RunningNode]:
     patch.chdir(folder)  # the actors change the working directory
-    fake_ray = RayInProcess(patch)
+    fake_ray = RayInProcess(patch.setattr, asyncio.get_running_loop())
     node = RunningNode(folder, fake_ray.calls, **settings)
     with pytest.raises(UnavailableError, match="there is no actor leader"):
         await node.leader.ping(1)
