@@ -215,7 +215,7 @@ def _check_startup_output(read_only_node: Node) -> None:
     )
     assert lines[1] == f"starting on {read_only_node.url}, state in {read_only_node.folder}"
     assert lines[2] == f"serving {read_only_node.url}  (Ctrl-C stops everything)"
-    assert len(lines) <= 8
+    assert len([line for line in lines if " analysis " not in line]) <= 8, lines  # findings follow after 3 s
     assert any("MyOwnKey" in warning for warning in read_only_node.api("health")["Warnings"])
 
 
