@@ -53,8 +53,8 @@ async def test_no_commit_is_released_through_a_replica_that_is_ahead(make_mariad
     master.execute(*(f"INSERT INTO app.written VALUES ({-row}, 0)" for row in range(1, 30)))
     state = master.variable("gtid_binlog_state")
     wait_until(lambda: replica.variable("gtid_slave_pos") == state)
-    await harness.poll_all()
     master.execute("RESET MASTER", *[f"SET GLOBAL gtid_binlog_state = '{state}'"] * keeps_gtids)
+    await harness.poll_all()  # with an earlier poll, the check for lost data would end the step first
     writers = Writers([master], harness.topology.accounts.application, 1, pause=0.05, timeout=60)
     env, servers = harness.environment(), list(harness.seen.values())
     try:
