@@ -103,7 +103,7 @@ class SessionDriver(pymysql.connections.Connection):
         self.encoding = _LENIENT_UTF8.name
         if is_tls_optional:  # PyMySQL's own optional mode takes no context
             self._ssl_required = False
-            self.client_flag &= ~CLIENT.SSL  # type: ignore[attr-defined]
+            self.client_flag &= ~CLIENT.SSL
 
     @property
     def has_unfinished_handshake(self) -> bool:
