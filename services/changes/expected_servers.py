@@ -39,7 +39,12 @@ class ExpectedServers:
     def add(self, servers: Iterable[Instance]) -> None:
         """Expect the servers as they were polled. Nothing current is known of one that was down."""
         for server in servers:
-            if not server.last_check_outcome.is_connection_failure:
+            sampled = (
+                "" if server.is_last_check_valid or not server.commit_wait else server.commit_wait.executed
+            )
+            if sampled:  # waiting commits block MariaDB's polls, so only this would show a RESET MASTER
+                self._add(replace(server, executed_gtid_set=sampled, gtid_binlog_state="", gtid_slave_pos=""))
+            elif not server.last_check_outcome.is_connection_failure:
                 # Only a replica's position is data. On another MariaDB server, a step may overwrite it.
                 self._add(server if server.is_replica else replace(server, gtid_slave_pos=""))
 
