@@ -22,7 +22,7 @@ from services.config import Settings
 from services.host.limits import raise_open_file_limit
 from services.host.ports import unmapped
 from services.host.socket_owner import PEER_USER, peer_user
-from services.host.tls_errors import IsolatedSession
+from services.host.tls_errors import IsolatedSession, isolate_errors
 from services.host.tls_files import current_context, file_stamp
 from services.model.request_errors import MAX_HEAD_BYTES
 
@@ -61,7 +61,7 @@ def prepare_tls(listening: ssl.SSLContext, settings: Settings, on_plain_http: Ca
                     on_plain_http()
                 raise
 
-    listening.sslobject_class = Session
+    isolate_errors(listening).sslobject_class = Session
     files = settings.SSLCertFile, settings.SSLPrivateKeyFile, settings.SSLCAFile * settings.UseMutualTLS
 
     def make() -> ssl.SSLContext:

@@ -27,8 +27,8 @@ _UNNAMED_PROXIES = (
     "haproxy --cluster`, or its checks fail to log in"
 )
 _ROTATE = (
-    "binary logs and backups still have that password, so change it too, and save the new one with "
-    "`orchestray setup --replication-password-file FILE`"
+    "binary logs and backups still have that password, so change it too, and give setup the new one with "
+    "--replication-password-file"
 )
 
 
