@@ -10,6 +10,8 @@ from tests.simulation.checker import BrokenPromiseError
 from tests.simulation.walks.frozen import FrozenWalk, read_frozen
 from tests.simulation.walks.walk import play
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.mark.parametrize("frozen", read_frozen("regressions/*.ini"), ids=lambda frozen: frozen.name)
 def test_no_rule_is_violated(frozen: FrozenWalk) -> None:
