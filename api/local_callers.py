@@ -53,7 +53,9 @@ async def why_stranger(node: Node, origin: Origin) -> str:
         return f"{origin.peer} is not known as a process of this host"
     if origin.user_id not in (0, os.geteuid()) and os.getegid() not in await groups_of(origin.user_id):
         group = (await groups_of(os.geteuid())).get(os.getegid(), os.getegid())
-        return f"the user {origin.user_id} is not in the group {group}; `usermod -aG {group} USER` adds it"
+        # Root's group would give away more than the API.
+        fix = f"; `usermod -aG {group} USER` adds it" if os.getegid() else ""
+        return f"the user {origin.user_id} is not in the group {group}{fix}"
     return why_foreign_host(node, origin)
 
 

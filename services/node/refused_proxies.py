@@ -52,7 +52,7 @@ class RefusedProxies:
             )
         if _WITHOUT_TLS in persistent:
             yield Impairment(
-                "requests without TLS keep arriving at the API, and such a proxy follows no failover",
+                "requests without TLS keep arriving at the API; a proxy that sends them follows no failover",
                 "give every proxy a new configuration from `orchestray template haproxy --cluster`",
             )
 

@@ -211,7 +211,10 @@ class OperationService:
             view = await view_of(())
             master = view.instance(request.key)
             if master is None or master.key != view.cluster.master_key or not is_failover(request, master):
-                raise ChangeRefusedError(f"another operation has just changed {request.key}: look again")
+                raise ChangeRefusedError(
+                    f"nothing was done, because another operation has just changed {request.key}: run "
+                    "`orchestray show`, and repeat the request if it is still needed"
+                )
 
     async def _fail_over(
         self, request: OperationRequest, view: ClusterView, *, dry_run: bool

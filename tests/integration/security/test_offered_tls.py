@@ -6,9 +6,11 @@ import shutil
 
 import pytest
 
+from services.config import Settings
 from services.model.keys import InstanceKey
 from services.mysql.connection import Connection, Login, TlsFiles
 from services.mysql.errors import StatementError
+from services.store.backend import backend_of
 from services.store.store import Store
 from tests.support.backends.stores import backend_on
 from tests.support.changes.healing import self_healing_cluster
@@ -98,6 +100,7 @@ async def cipher_of_store(server, **fields):
 
 
 async def test_a_backend_is_used_over_the_tls_that_it_offers_and_also_without(mysql_server, mariadb_server):
+    assert backend_of(Settings(BackendDB="mysql")).prefers_tls
     assert await cipher_of_store(mysql_server, prefers_tls=True)
     assert not await cipher_of_store(mysql_server)
     assert not await cipher_of_store(mariadb_server, prefers_tls=True)
