@@ -41,6 +41,7 @@ WRITTEN_AT = {
     "fdc398e2": "2027-01-01T10:30:45Z",
     "bec5dec0": "2027-01-02T15:50:37Z",
     "7aaf5d29": "2027-01-04T15:33:37Z",
+    "3bf5d16f": "2027-01-09T15:46:48Z",
 }
 VOLATILE_FIELDS = {
     *("Uptime", "LastSeenTimestamp", "IsLastCheckValid", "IsUpToDate", "IsRecentlyChecked"),
