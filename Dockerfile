@@ -11,7 +11,7 @@ RUN python3 -m venv /opt/orchestray
 # Install the dependencies first, so that Docker caches this layer until they change
 COPY pyproject.toml ./
 COPY constraints.txt ./
-RUN mkdir actors api deploy orchestray services && touch README.md orchestray/orchestray.pth \
+RUN mkdir actors api deploy orchestray services && touch README.md \
     && /opt/orchestray/bin/pip install --no-cache-dir --quiet -c constraints.txt '.[zookeeper]' \
     && /opt/orchestray/bin/pip uninstall --yes --quiet orchestray
 COPY actors actors

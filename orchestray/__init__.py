@@ -2,8 +2,7 @@
 
 They import each other by these short names, which other programs' packages may also use. Every orchestray
 process therefore puts their directory first in ``sys.path``. The commands and the ``ray start`` hook do that
-here, and ``actors.node.connect`` arranges it for Ray's workers. ``orchestray.pth`` adds the directory at the
-end of the path, for processes that know only the short names.
+here, and ``actors.node.connect`` arranges it for Ray's workers.
 """
 
 from __future__ import annotations

@@ -32,7 +32,6 @@ def run(argv: Sequence[str]) -> int:
     mode = os.environ.setdefault(
         "RAY_AUTH_MODE", "token" if _has_token() and not accepts_no_token else "disabled"
     )
-    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # older versions print a tip about GPUs
     from actors import node
 
     address = arguments.ray_address

@@ -70,7 +70,7 @@ def _get(api: Api, path: str, *, changes: bool = False) -> Any:
     try:
         reply = api.get(path, changes=changes, may_be_missing=True)
     except NoSuchRouteError:
-        raise ClientError(f"{api.url} runs an earlier release: upgrade it, or use another node") from None
+        raise ClientError(f"{api.url} is not an orchestray node: check -U") from None
     if isinstance(reply, dict) and reply.get("Code") == "ERROR":
         raise ClientError(str(reply["Message"]))
     return reply

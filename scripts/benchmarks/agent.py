@@ -1,6 +1,6 @@
 """Measure the node's CPU time for HAProxy's agent checks: ``scripts/bench agent``.
 
-Two real proxies check simulated clusters of three servers, with the current template and with that of 0.4.0.
+Two real proxies check simulated clusters of three servers.
 """
 
 from __future__ import annotations
@@ -27,11 +27,6 @@ from services.sandbox.binaries import find_mariadbd
 from tests.support.outside.filled_haproxy import LocalHAProxy
 
 
-def as_in_release(text: str) -> str:
-    text = re.sub(r"listen \S+-binlog\n(?: .*\n)+", "", text)
-    return re.sub(r"agent-inter \d+ms", "agent-inter 200ms", text).replace('"hold ', '"')
-
-
 def agent_counts(path: Path) -> Counter[str]:
     """Return the number of a proxy's checks, of those that failed, and the duration of the slowest."""
     with socket.socket(socket.AF_UNIX) as link:
@@ -46,8 +41,8 @@ def agent_counts(path: Path) -> Counter[str]:
     )
 
 
-def measure(label: str, text: str, service: Service, folder: Path, seconds: int) -> None:
-    sockets = [folder / f"{label}-{number}" for number in range(2)]
+def measure(text: str, service: Service, folder: Path, seconds: int) -> None:
+    sockets = [folder / f"proxy-{number}" for number in range(2)]
     with ExitStack() as cleanup:
         for path in sockets:
             cleanup.callback(LocalHAProxy(folder, f"global\n    stats socket {path}\n{text}").stop)
@@ -60,7 +55,7 @@ def measure(label: str, text: str, service: Service, folder: Path, seconds: int)
     )
     counts = sum(last, Counter[str]()) - sum(first, Counter[str]())
     print(
-        f"{label}: the node uses {cores:.2f} cores for {counts['checks'] / seconds:.0f} checks a second; "
+        f"The node uses {cores:.2f} cores for {counts['checks'] / seconds:.0f} checks a second; "
         f"{counts['failed']} failed, and the slowest took {max(one['slowest_ms'] for one in last)} of 1000 ms"
     )
 
@@ -92,8 +87,7 @@ def main() -> None:
         text = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300).stdout
         # The simulated servers would spend the machine's CPU time on the health checks.
         text = re.sub(r" check( fastinter \S+)? agent-check", " agent-check", text)
-        for label, configuration in (("current", text), ("0.4.0", as_in_release(text))):
-            measure(label, configuration, service, folder, arguments.seconds)
+        measure(text, service, folder, arguments.seconds)
 
 
 if __name__ == "__main__":

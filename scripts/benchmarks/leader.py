@@ -47,7 +47,7 @@ from tests.support.backends.synchronous import SETUPS, SynchronousSetup, running
 from tests.support.folders import server_directory
 from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes
-from tests.support.nodes.releases import RELEASES, check_out
+from tests.support.nodes.releases import check_out_last_release
 from tests.support.nodes.routine import Routine, times_without_leader
 from tests.support.waiting import wait_until
 
@@ -171,7 +171,7 @@ def routine_gaps(rounds: int) -> dict[str, object]:
             routine, release = raft.routine, raft.folder / "release"
             release.mkdir()
             for node in raft.nodes:
-                node.release = check_out(RELEASES[-1], release)
+                node.release = check_out_last_release(release)
             routine.use_tls()
             raft.start()
             for name, operation in _operations(routine).items():

@@ -14,7 +14,7 @@ from services.changes.client_traffic import WITHOUT_PROXY, Clients
 from services.changes.commit_locks import CommitLock, CommitLocks
 from services.changes.deposed_locks import DeposedLocks
 from services.changes.journal.recovery_record import RecoveryRecord
-from services.changes.journal.saved_state import BEFORE_KIND, state_to_json
+from services.changes.journal.saved_state import BEFORE_KIND
 from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.channel_settings import ChannelState
@@ -255,7 +255,7 @@ class Environment:
         """Journal the state of a server that the plan did not expect to be up, before a step changes it."""
         if before.key not in self.state.before:
             await self.journal.write(
-                [self.entry(BEFORE_KIND, state_to_json([before]), step.number, before.key)]
+                [self.entry(BEFORE_KIND, json.dumps(encode_states([before])), step.number, before.key)]
             )
             self.state.before[before.key] = before
 

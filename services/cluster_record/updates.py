@@ -133,7 +133,7 @@ def _with_master(record: ClusterRecord, master: Instance, old: Instance, former_
             record, replace(former, role=Role.MASTER) if former.role is Role.REPLICA else former
         )
     # In the store of an earlier release, the durability record shows that the master was once writable.
-    writable_run = master.durability.stored_started_at
+    writable_run = master.durability.started_at or int(master.durability.is_held)  # 1 matches no run
     was_writable = not record.members and master.durability.is_protected and writable_run
     new = ClusterRecord(
         kind=ClusterKind.ASYNCHRONOUS if was_writable else kind,

@@ -38,7 +38,6 @@ async def mark_incomplete(store: Store, key: InstanceKey, uncloned: tuple[str, .
 
 
 async def mark_rewinding(store: Store, key: InstanceKey) -> None:
-    """Earlier releases know only the first tag."""
     await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_COPY, value=_COPYING))
     await store.tags.put(InstanceTag(key=key, name=INCOMPLETE_REWIND, value=""))
 

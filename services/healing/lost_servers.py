@@ -126,12 +126,10 @@ async def was_refetched(store: Store, replica: Instance) -> bool:
 
 async def read_proof(store: Store, failover_uid: str) -> Proof:
     entries = {entry.kind: entry for entry in await store.journal.entries(failover_uid)}
-    if _PROOF_KIND not in entries:
+    if _WAITING_KIND not in entries:
         return Proof(why_not="the old master has not been examined")
     if entries[_PROOF_KIND].phase is not JournalPhase.DONE:
         return Proof(why_not=entries[_PROOF_KIND].detail)
-    if _WAITING_KIND not in entries:
-        return Proof(why_not="the old master was examined by an earlier release")
     waiting, max_waiting = json.loads(entries[_WAITING_KIND].detail)
     return Proof(blocked=entries[_PROOF_KIND].detail, waiting=waiting, max_waiting=max_waiting)
 

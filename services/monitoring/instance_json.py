@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import fields
 from operator import attrgetter
 from typing import Any
@@ -17,6 +16,7 @@ import msgspec
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.progress import MOVING_FIELDS
+from services.model.records.old_formats import convert_durability
 
 _NOT_STORED = frozenset(
     {
@@ -55,11 +55,7 @@ def instance_to_json(instance: Instance) -> str:
     """Serialize an instance, omitting the fields that have default values."""
     values = zip(_STORED, _stored(instance), _STORED_DEFAULTS, strict=True)
     others = {name: value for name, value, default in values if value is not default and value != default}
-    if "durability" in others:
-        others["durability"] = instance.durability.stored_fields()
-    with suppress(UnicodeError):
-        return msgspec.json.encode(others).decode("ascii")
-    return json.dumps(msgspec.to_builtins(others), separators=(",", ":"))  # slower, but escapes all text
+    return json.dumps(msgspec.to_builtins(others), separators=(",", ":"))
 
 
 def instance_from_json(text: str) -> Instance:
@@ -68,6 +64,7 @@ def instance_from_json(text: str) -> Instance:
     if not isinstance(values, dict) or "key" not in values:
         raise ValueError("invalid instance JSON")
     stored = {name: value for name, value in values.items() if name not in _NOT_STORED}
+    stored["durability"] = convert_durability(stored.get("durability", {}))
     try:
         return msgspec.convert(stored, Instance, strict=False)
     except msgspec.ValidationError as error:

@@ -1,4 +1,4 @@
-"""Small records that are stored as JSON in host attributes, which raft members of all releases can write."""
+"""Small records that are stored as JSON in host attributes."""
 
 from __future__ import annotations
 

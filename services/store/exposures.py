@@ -1,7 +1,7 @@
 """Stores which binary log readers were exposed to lost transactions.
 
 An exposure lasts as long as its server has the tag. A tag's value is too short for the details, so they are
-in an attribute. Members of earlier releases can apply both writes.
+in an attribute.
 """
 
 from __future__ import annotations

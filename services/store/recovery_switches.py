@@ -1,7 +1,4 @@
-"""Stores the switches that disable automatic recoveries as settings rows, inside the caller's transaction.
-
-Every release reads the global switch under the same row name, and treats any value as "disabled".
-"""
+"""Stores the switches that disable automatic recoveries as settings rows, inside the caller's transaction."""
 
 from __future__ import annotations
 
@@ -14,7 +11,6 @@ from services.store.schema import SETTINGS
 
 _GLOBAL_SWITCH = "recoveries_disabled"
 _WITHOUT_DETAILS = "1"
-"""The value that earlier releases write. Replaying their raft logs must produce the same rows."""
 _DETAILS = ("owner", "reason", "begins_at", "ends_at")
 _CLUSTER_PREFIX = f"{_GLOBAL_SWITCH}:"
 _SWITCHES = select(SETTINGS).where(SETTINGS.c.name.startswith(_GLOBAL_SWITCH)).order_by("name")

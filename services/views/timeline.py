@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from services.changes.journal.explanation import RecordedDecision, StoredExplanation
-from services.changes.journal.note_facts import Fact, read_facts
+from services.changes.journal.note_facts import Fact, facts_from_journal
 from services.changes.journal.plans import OPERATION_KIND, PLAN_KIND, decode_steps
 from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
@@ -145,7 +145,7 @@ def build_timeline(
     sequel: str = "",
 ) -> Timeline:
     """Build the timeline of a recovery. ``sequel`` is the text returned by `load_aftermath`."""
-    facts = read_facts(recovery, journal, messages)
+    facts = facts_from_journal(journal)
     decision = explained.decisions[-1] if explained.decisions else None
     steps = tuple(_recorded_steps(explained, name)) or tuple(_journal_steps(recovery, journal, name))
     steps = _with_finishing_steps(steps)

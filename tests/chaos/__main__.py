@@ -38,7 +38,7 @@ from tests.chaos.registrar import Registrar
 from tests.chaos.report import as_text, summary
 from tests.chaos.workers import run_workers
 from tests.support.folders import remove_folders_of_killed_runs, short_directory
-from tests.support.nodes.releases import RELEASES, check_out
+from tests.support.nodes.releases import check_out_last_release
 
 _ROLES_SECONDS = 60.0
 
@@ -118,7 +118,7 @@ def _run(args: argparse.Namespace) -> int:
         )
         if not args.no_upgrade:
             (folder / "release").mkdir()
-            env.earlier_release = check_out(RELEASES[-1], folder / "release")
+            env.earlier_release = check_out_last_release(folder / "release")
         try:
             return _run_and_check(args, env, rng, cleanup)
         except Exception:

@@ -20,9 +20,7 @@ _NOTHING_WAS_DONE = (
     "nothing was done",
     "too many queued writes",
     "this node is not the leader",
-    "does not lead",
 )
-"""The last message is the wording of earlier releases."""
 
 
 class Registrar:

@@ -9,7 +9,6 @@ import sys
 import pytest
 
 from tests.runner.parts import CORE_IDS, CORE_TESTS, WITHOUT_LONG
-from tests.support.nodes.releases import RELEASES
 from tests.support.paths import ROOT
 from tests.unit.cited_tests import cited_tests, missing_tests
 

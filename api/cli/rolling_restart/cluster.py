@@ -63,7 +63,6 @@ class Server:
         named = {"host": turn["InstanceKey"]["Hostname"], "port": turn["InstanceKey"]["Port"]}
         named["source"] = key_text(turn["SourceKey"])
         named["downtime_reason"] = turn["DowntimeReason"].removesuffix(STOPPING)
-        named["would_pause_writes"] = turn.get("WouldPauseWrites", False)
         others = (name for name in cls.__dataclass_fields__ if name not in named)
         return cls(**named, **{name: turn[name.title().replace("_", "")] for name in others})
 
@@ -83,7 +82,7 @@ class State:
         self.servers = {server.name: server for server in map(Server.of, reply["Servers"])}
         self.master = self.servers[key_text(reply["MasterKey"])]
         self.former_master = key_text(reply["FormerMasterKey"])
-        self.is_former_master_banned: bool = reply.get("IsFormerMasterBanned", False)
+        self.is_former_master_banned: bool = reply["IsFormerMasterBanned"]
         self.alias: str = reply["ClusterAlias"]
         self.now: str = reply["Now"]
         self.is_managed: bool = reply["IsManaged"]
@@ -91,8 +90,8 @@ class State:
         self.refusal: str = reply["Refusal"]
         self.notes: list[str] = reply["Notes"]
         self.writable_start: str = reply["WritableStart"]
-        self.memory_effect: str = reply.get("MemoryEffect", "")
-        self.sees_all_tables: bool = reply.get("SeesAllTables", True)
+        self.memory_effect: str = reply["MemoryEffect"]
+        self.sees_all_tables: bool = reply["SeesAllTables"]
 
     def server(self, name: str) -> Server:
         if name not in self.servers:

@@ -10,14 +10,16 @@ import json
 import zlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
+from itertools import starmap
 from typing import Any
 
-from services.changes.journal.plans import decode_steps, encode_steps, key_pair
+from services.changes.journal.plans import decode_steps, encode_steps, key_pair, parse_reasons, reason_rows
 from services.changes.journal.recovery_record import Decision, RecoveryRecord, StepRun
 from services.cluster_record.stored_format import decode_record, encode_record
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.old_formats import convert_cause
 from services.model.records.recoveries import JournalEntry
 from services.monitoring.instance_json import instance_from_json, instance_to_json
 from services.planning.eligibility import PromotionPolicy
@@ -39,6 +41,8 @@ _POLICY_FIELDS = (
     "detach_promoted", "fences", "fence_required", "forced", "delay_limit_seconds", "lower_version_allowed",
     "reopens", "gives_up_unreachable",
 )  # fmt: skip
+_POLICY_KEY_SETS = ("undrainable", "unusable_sources", "drained")
+_SERVER_LISTS = ("reachable", "unreachable", "seen", "below", "strays")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,56 +118,45 @@ def pack_decision(decision: Decision) -> str:
 
 
 def _encode_decision(decision: Decision) -> dict[str, Any]:
-    frozen, policy = decision.frozen, decision.policy
-    candidate, refusal, steps = _outcome(decision.decided)
-    return {
+    frozen, policy, decided = decision.frozen, decision.policy, decision.decided
+    candidate, refusal, steps = _outcome(decided)
+    values = {
         "cluster_id": frozen.cluster_id,
         "failed": _encode_server(frozen.failed),
         "membership": encode_record(frozen.failed.cluster_record),
-        **{
-            name: [_encode_server(server) for server in getattr(frozen, name)]
-            for name in ("reachable", "unreachable", "seen", "below", "strays")
-        },
-        "why": _reason_rows(frozen.why),
+        **{name: [*map(_encode_server, getattr(frozen, name))] for name in _SERVER_LISTS},
+        "why": reason_rows(frozen.why),
         "policy": {
             **{name: getattr(policy, name) for name in _POLICY_FIELDS},
+            **{name: sorted(map(key_pair, getattr(policy, name))) for name in _POLICY_KEY_SETS},
             "durability": asdict(policy.durability),
             "designated": key_pair(policy.designated),
             "ignored": [key_pair(server.key) for server in frozen.reachable if policy.ignores(server.key)],
-            "undrainable": list(map(key_pair, sorted(policy.undrainable))),
-            "unusable_sources": list(map(key_pair, sorted(policy.unusable_sources))),
-            "drained": list(map(key_pair, sorted(policy.drained))),
-            "unfit": _reason_rows(policy.unfit),
+            "unfit": reason_rows(policy.unfit),
         },
         "first_step": decision.first_step,
         "plan": encode_steps(steps),
         "candidate": key_pair(candidate),
         "refusal": refusal,
-        "cause": _encode_cause(decision.decided.cause) if isinstance(decision.decided, Refusal) else None,
         "ranking": [
             (*key_pair(ranked.key), ranked.promotable, ranked.reasons, ranked.missing, ranked.errant)
-            for ranked in decision.decided.ranking
+            for ranked in decided.ranking
         ],
-        "lost": _reason_rows(decision.decided.left_out) if isinstance(decision.decided, FailoverPlan) else [],
-        "abandoned": decision.decided.abandoned if isinstance(decision.decided, FailoverPlan) else "",
-        "notes": decision.decided.notes if isinstance(decision.decided, FailoverPlan) else [],
     }
-
-
-def _encode_cause(cause: Cause) -> dict[str, Any]:
-    values = {"code": cause.code, "text": cause.text, "unreachable": list(map(key_pair, cause.unreachable))}
-    if cause.code is RefusalCode.WRITE_GATE:  # the previous release could not read a record with this code
-        values.update(code=RefusalCode.TOPOLOGY_CHANGED, newer_code=cause.code)
-    return values
+    if isinstance(decided, FailoverPlan):
+        return values | {
+            "lost": reason_rows(decided.left_out),
+            "abandoned": decided.abandoned,
+            "notes": decided.notes,
+        }
+    cause = decided.cause
+    why = {"code": cause.code, "text": cause.text, "unreachable": [*map(key_pair, cause.unreachable)]}
+    return values | {"cause": why, "lost": [], "notes": []}
 
 
 def _encode_server(instance: Instance) -> dict[str, Any]:
     times = {name: getattr(instance, name) for name in _POLL_FIELDS}
     return {"facts": instance_to_json(instance), "outcome": instance.last_check_outcome.value, **times}
-
-
-def _reason_rows(why: Mapping[InstanceKey, str]) -> list[tuple[str, int, str]]:
-    return [(*key_pair(key), text) for key, text in sorted(why.items())]
 
 
 def read_last_decision(entries: Sequence[JournalEntry]) -> RecordedDecision | None:
@@ -201,74 +194,49 @@ def read_explanation(entries: Sequence[JournalEntry]) -> StoredExplanation:
 
 
 def _decode_decision(values: Mapping[str, Any]) -> RecordedDecision:
-    policy = values["policy"]
-    ignored = frozenset(map(_from_pair, policy["ignored"]))
-    failed = _decode_server(values["failed"])
+    policy, failed = values["policy"], _decode_server(values["failed"])
     if "membership" in values:
         failed = replace(failed, cluster_record=decode_record(values["membership"]))
+    servers: dict[str, Any] = {
+        name: tuple(map(_decode_server, values.get(name, ()))) for name in _SERVER_LISTS
+    }
+    settings = {name: policy[name] for name in _POLICY_FIELDS if name in policy}
+    settings |= {name: frozenset(starmap(InstanceKey, policy.get(name, ()))) for name in _POLICY_KEY_SETS}
     return RecordedDecision(
         frozen=FrozenCluster(
-            cluster_id=values["cluster_id"],
-            failed=failed,
-            reachable=_decode_servers(values["reachable"]),
-            unreachable=_decode_servers(values["unreachable"]),
-            seen=_decode_servers(values["seen"]),
-            below=_decode_servers(values.get("below", ())),
-            strays=_decode_servers(values.get("strays", ())),
-            why=_parse_reasons(values["why"]),
+            cluster_id=values["cluster_id"], failed=failed, why=parse_reasons(values["why"]), **servers
         ),
         policy=PromotionPolicy(
-            **{name: policy[name] for name in _POLICY_FIELDS if name in policy},
-            ignores=ignored.__contains__,
+            **settings,
+            ignores=frozenset(starmap(InstanceKey, policy["ignored"])).__contains__,
             durability=DurabilityPolicy(**policy.get("durability", {})),
-            designated=_from_pair(policy["designated"]),
-            undrainable=frozenset(map(_from_pair, policy["undrainable"])),
-            unusable_sources=frozenset(map(_from_pair, policy.get("unusable_sources", ()))),
-            drained=frozenset(map(_from_pair, policy["drained"])),
-            unfit=_parse_reasons(policy["unfit"]),
+            designated=InstanceKey(*policy["designated"]),
+            unfit=parse_reasons(policy["unfit"]),
         ),
         first_step=values["first_step"],
         steps=decode_steps(values["plan"]),
-        candidate=_from_pair(values["candidate"]),
+        candidate=InstanceKey(*values["candidate"]),
         refusal=values["refusal"],
-        cause=_decode_cause(values["cause"]) if values.get("cause") else None,
-        ranking=tuple(
-            RankingEntry(
-                key=InstanceKey(host, port),
-                promotable=promotable,
-                reasons=tuple(why),
-                missing=missing,
-                errant=errant,
-            )
-            for host, port, promotable, why, missing, errant in values["ranking"]
-        ),
-        lost=_parse_reasons(values["lost"]),
+        cause=_decode_cause(convert_cause(values["cause"])) if values.get("cause") else None,
+        ranking=tuple(starmap(_decode_rank, values["ranking"])),
+        lost=parse_reasons(values["lost"]),
         notes=tuple(values["notes"]),
         abandoned=values.get("abandoned", ""),
     )
 
 
+def _decode_rank(host: str, port: int, promotable: bool, why: list[str], *gtids: str) -> RankingEntry:
+    key, (missing, errant) = InstanceKey(host, port), gtids
+    return RankingEntry(key=key, promotable=promotable, reasons=tuple(why), missing=missing, errant=errant)
+
+
 def _decode_cause(values: Mapping[str, Any]) -> Cause:
     return Cause(
-        RefusalCode(values.get("newer_code", values["code"])),
-        values["text"],
-        tuple(map(_from_pair, values["unreachable"])),
+        RefusalCode(values["code"]), values["text"], tuple(starmap(InstanceKey, values["unreachable"]))
     )
-
-
-def _decode_servers(values: Sequence[Mapping[str, Any]]) -> tuple[Instance, ...]:
-    return tuple(map(_decode_server, values))
 
 
 def _decode_server(values: Mapping[str, Any]) -> Instance:
     times = {name: values[name] for name in _POLL_FIELDS}
     outcome = CheckOutcome(values["outcome"])
     return replace(instance_from_json(values["facts"]), last_check_outcome=outcome, **times)
-
-
-def _from_pair(pair: Sequence[Any]) -> InstanceKey:
-    return InstanceKey(pair[0], pair[1])
-
-
-def _parse_reasons(values: Iterable[Sequence[Any]]) -> dict[InstanceKey, str]:
-    return {InstanceKey(host, port): why for host, port, why in values}

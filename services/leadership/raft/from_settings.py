@@ -6,14 +6,12 @@ because host names are resolved for every connection.
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 from services.config import Settings
 from services.config.raft_rules import own_raft_address, raft_members
 from services.leadership.consensus.state import Timing
 from services.leadership.raft.config import Address, RaftConfig, TlsFiles
-from services.leadership.raft.errors import RaftConfigurationError
 from services.model.keys import InstanceKey
 
 _TIMING = Timing(heartbeat=0.1, election_min=0.6, election_max=1.1)
@@ -24,12 +22,10 @@ _WILDCARD_HOSTS = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared
 
 def raft_config(settings: Settings) -> RaftConfig:
     """Build the raft configuration. Raises RaftConfigurationError if the settings are invalid."""
-    configured = [str(_address(member)) for member in raft_members(settings)]
-    members = _apply_legacy_members_file(Path(settings.RaftDataDir), configured)
     tls = (settings.RaftSSLCertFile, settings.RaftSSLPrivateKeyFile, settings.RaftSSLCAFile)
     return RaftConfig(
         node_id=str(_address(own_raft_address(settings))),
-        members={member: _address(InstanceKey.parse(member)) for member in members},
+        members={str(address): address for address in map(_address, raft_members(settings))},
         bind=_address(InstanceKey.parse(settings.RaftBind, settings.DefaultRaftPort)),
         file=Path(settings.RaftDataDir) / _LOG_FILE,
         secret=settings.RaftSecret.reveal() or None,
@@ -42,24 +38,6 @@ def raft_config(settings: Settings) -> RaftConfig:
 def member_id(settings: Settings, text: str) -> str:
     """Return the member id for an address with an optional port. Raises InvalidInstanceKeyError."""
     return str(_address(InstanceKey.parse(text, settings.DefaultRaftPort)))
-
-
-def _apply_legacy_members_file(folder: Path, configured: list[str]) -> list[str]:
-    """Return the members from the ``members.json`` of an earlier release, unless RaftNodes has changed."""
-    file = folder / "members.json"
-    try:
-        kept = json.loads(file.read_text())
-        return (
-            list(map(str, kept["members"]))
-            if sorted(kept["configured"]) == sorted(configured)
-            else configured
-        )
-    except FileNotFoundError:
-        return configured
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        raise RaftConfigurationError(
-            f"{file} cannot be read ({error}): remove it to use RaftNodes"
-        ) from error
 
 
 def http_uri(settings: Settings) -> str:

@@ -26,9 +26,8 @@ from services.leadership.consensus.state import LEARNER, HardState, Persist, Sto
 from services.leadership.consensus.voters import ListHistory, ListKind
 from services.leadership.raft.errors import StorageError
 
-_VERSION = 1
-_VERSION_WITH_MEMBERS = 2
-"""The file version once the log contains a member list, which earlier releases cannot apply."""
+_VERSION = 2
+_READABLE_VERSIONS = (1, _VERSION)
 _NOTES = "CREATE TABLE IF NOT EXISTS notes (name TEXT PRIMARY KEY, value TEXT NOT NULL)"
 _SCHEMA = (
     "CREATE TABLE member (one INTEGER PRIMARY KEY CHECK (one = 1), node_id TEXT NOT NULL,"
@@ -144,12 +143,12 @@ class Storage:
         if version == 0 and not connection.execute("SELECT name FROM sqlite_master").fetchall():
             for statement in _SCHEMA:
                 connection.execute(statement)
-        elif version not in (_VERSION, _VERSION_WITH_MEMBERS):
+        elif version not in _READABLE_VERSIONS:
             raise StorageError(
                 f"{self._file} is not a raft log that this release can read: run the release that wrote it, "
                 f"or {_HOW_TO_REPLACE}"
             )
-        connection.execute(_NOTES)  # earlier releases ignore this table
+        connection.execute(_NOTES)
 
     def _read(self, connection: sqlite3.Connection) -> Stored:
         (check,) = connection.execute("PRAGMA quick_check(1)").fetchone()
@@ -233,9 +232,7 @@ class Storage:
                 connection.execute("DELETE FROM notes WHERE name = 'retired_by'")
             if persist.listed is not None:
                 self._write_notes({"listed": " ".join(sorted(persist.listed))})
-            if _has_member_list(persist.snapshot or EMPTY_SNAPSHOT, persist.entries):
-                connection.execute(f"PRAGMA user_version = {_VERSION_WITH_MEMBERS}")
-            if persist.extends_leases:  # an empty table as a flag: earlier releases can still read the file
+            if persist.extends_leases:  # the table is a flag
                 connection.execute("CREATE TABLE IF NOT EXISTS extends_leases (unused INTEGER)")
             if persist.snapshot is not None:
                 values = (persist.snapshot.index, persist.snapshot.term, persist.snapshot.data)

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from enum import StrEnum
-from typing import Any
 
 import msgspec
 
 from services.model.keys import InstanceKey
+from services.model.records.old_formats import convert_durability
 from services.model.value import Value
-
-_STORED_START_IF_HELD = 1
-"""Stands for ``is_held`` in the stored ``started_at``, because earlier releases reject unknown fields."""
 
 
 class Protection(StrEnum):
@@ -40,12 +36,6 @@ class DurabilityRecord(Value, frozen=True, kw_only=True):
     releasing: tuple[InstanceKey, ...] = ()
     """The GTID replicas that have yet to reconnect by position to release commits, and return to GTID."""
 
-    def __post_init__(self) -> None:
-        # The store, the journal and the raft log all decode their records through the constructor.
-        if self.started_at == _STORED_START_IF_HELD:
-            msgspec.structs.force_setattr(self, "started_at", 0)
-            msgspec.structs.force_setattr(self, "is_held", True)
-
     @property
     def is_protected(self) -> bool:
         return self.protection is Protection.PROTECTED
@@ -58,29 +48,12 @@ class DurabilityRecord(Value, frozen=True, kw_only=True):
         """
         return self.is_protected or (self.protection is Protection.PENDING and bool(self.replicas))
 
-    @property
-    def stored_started_at(self) -> int:
-        return _STORED_START_IF_HELD if self.is_held else self.started_at
-
-    def stored_fields(self) -> dict[str, Any]:
-        """Return the fields in the form that every release reads. Each encoder of a record must use this."""
-        values = msgspec.structs.asdict(self) | {"started_at": self.stored_started_at}
-        del values["is_held"]
-        return values
-
     def to_json(self) -> str:
-        values = msgspec.to_builtins(self.stored_fields())
-        if not self.releasing:  # a node of an earlier release rejects unknown fields
-            del values["releasing"]
-        return json.dumps(values)
+        return msgspec.json.encode(self).decode()
 
     @classmethod
     def from_json(cls, text: str) -> DurabilityRecord:
-        values = json.loads(text)
-        values["protection"] = Protection(values["protection"])
-        for name in ("replicas", "releasing"):
-            values[name] = tuple(InstanceKey(**key) for key in values.get(name, ()))
-        return cls(**values)
+        return msgspec.convert(convert_durability(msgspec.json.decode(text)), cls)
 
 
 NO_RECORD = DurabilityRecord()

@@ -91,13 +91,6 @@ def test_the_other_program_still_imports_its_own_packages(with_other_program: Pa
     assert _python(with_other_program, "-c", program) == ", ".join(["another program"] * 3) + "\n"
 
 
-def test_module_names_of_earlier_releases_work_if_no_other_package_uses_them(installed: Path) -> None:
-    """Scripts may use ``python -m api.cli.main``, and ray.env ``RAY_START_HOOK=actors.ray_start.lighten``."""
-    assert _python(installed, "-m", "api.cli.main", "--version").startswith("orchestray ")
-    hook = "from ray._common.utils import load_class; print(load_class('actors.ray_start.lighten').__name__)"
-    assert _python(installed, "-c", hook) == "lighten\n"
-
-
 def test_the_wheel_includes_the_install_mysql_script(installed: Path, tmp_path: Path) -> None:
     """The script's complaint about the missing apt-get proves that it ran."""
     for tool in ("bash", "uname", "env", "timeout"):

@@ -200,10 +200,9 @@ def test_a_stopped_master_gets_clients_again_once_it_is_writable(cluster, proxy)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("file", ["tests/data/released/bec5dec0/haproxy.cfg", "deploy/haproxy/routing.cfg"])
-def test_the_released_and_the_plain_template_work_without_an_account(cluster, tmp_path, file):
+def test_the_plain_template_works_without_an_account(cluster, tmp_path):
     text = (
-        (ROOT / file)
+        (ROOT / "deploy/haproxy/routing.cfg")
         .read_text()
         .replace(" orders\\n", " shop\\n")
         .replace("port 3000", f"port {cluster.node.port}")

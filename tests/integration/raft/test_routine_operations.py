@@ -6,7 +6,7 @@ from services.sandbox.topology import TopologySpec
 from tests.support.backends.leader_handover import mysql_settings
 from tests.support.nodes.node import orchestray, settings_of
 from tests.support.nodes.raft_nodes import RaftNodes
-from tests.support.nodes.releases import BEFORE_RAFT_TLS, RELEASES, check_out
+from tests.support.nodes.releases import check_out_last_release
 from tests.support.nodes.routine import Routine, member_of, offline_command, raft_command
 from tests.support.waiting import wait_until
 
@@ -92,7 +92,7 @@ def test_a_survivor_and_a_backup_each_become_a_new_cluster(mysqld):
 
 
 def test_raft_nodes_of_0_6_0_are_upgraded_and_rolled_back_as_the_manual_says(mysqld, tmp_path):
-    release = check_out(BEFORE_RAFT_TLS, tmp_path)
+    release = check_out_last_release(tmp_path)
     with RaftNodes.configured(mysqld, replicas=4) as raft:
         routine, topology = raft.routine, raft.topology
         for node in raft.nodes:
@@ -133,7 +133,7 @@ def _successful_recoveries(node):
 def test_masters_are_replaced_during_an_upgrade_and_its_rollback_on_a_shared_backend(
     stage, make_node, tmp_path
 ):
-    release = check_out(RELEASES[-1], tmp_path)
+    release = check_out_last_release(tmp_path)
     backend, topology = stage.server(), stage.topology(TopologySpec(replicas=4))
     shared = mysql_settings(backend.port, backend.user, backend.password)
     settings = settings_of(topology.accounts.orchestray, topology.master, **shared)

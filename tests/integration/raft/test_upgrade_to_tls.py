@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.hosts.certificates import Authority
 from tests.support.nodes.raft_members import SECRET, RaftMembers
-from tests.support.nodes.releases import BEFORE_RAFT_TLS, check_out
+from tests.support.nodes.releases import check_out_last_release
 from tests.support.waiting import wait_until_async
 
 pytestmark = pytest.mark.long
@@ -58,7 +58,7 @@ async def _wait_until_release_is_named(member):
 )
 async def test_nothing_is_lost_and_leaders_never_overlap(tmp_path, credentials, size):
     (release := tmp_path / "release").mkdir()
-    check_out(BEFORE_RAFT_TLS, release)
+    check_out_last_release(release)
     authority = Authority(tmp_path / "authority")
 
     def own(name):

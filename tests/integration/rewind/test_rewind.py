@@ -21,7 +21,6 @@ from tests.integration.rewind.crashes import (
     tags_of,
 )
 from tests.support.changes.dba_actions import commit, run_command
-from tests.support.nodes.releases import check_out
 
 pytestmark = pytest.mark.long
 
@@ -148,9 +147,7 @@ def test_a_failed_verification_leaves_it_tagged_until_the_copy(server_binary):
         assert_same_rows(cluster)
 
 
-@pytest.mark.with_ray
-@pytest.mark.parametrize("release", ["", "fdc398e2"])
-def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary, tmp_path, release):
+def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary):
     with rewindable_cluster(server_binary, 3) as cluster:
         old, *others = cluster.servers
         cluster.start_node(InstancePollSeconds=1, RejoinPolicy="auto").wait_settled()
@@ -159,10 +156,6 @@ def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary,
             second = crash(cluster, old)
             cluster.until(lambda: cluster.client("rewind", "-i", old.key, "--confirm").returncode == 0)
             await_interruption(cluster)
-            if release:
-                with cluster.node_down():
-                    cluster.node.release = check_out(release, tmp_path)
-                cluster.node.wait_for_log("this version cannot resume rewind", 60)
             others.remove(second)
             cluster.until(lambda: cluster.rehearsal(second).get("Loss", {}).get("IsLossless"))
             assert cluster.client("rejoin", "-i", old.key).returncode == 1
@@ -170,10 +163,7 @@ def test_a_half_rewound_server_is_not_used_and_blocks_no_failover(server_binary,
             second.kill()
             third = cluster.master()
             assert third in others and commit(third) and not cluster.source_of(old)
-        if release:
-            assert "incomplete-copy" in tags_of(cluster, old)
-            with cluster.node_down():
-                cluster.node.release = None
+        assert "incomplete-copy" in tags_of(cluster, old)
         assert await_rewind(cluster)["State"] == "done"
         cluster.until(lambda: cluster.source_of(old) == third.port)  # enabling semi-sync restarts a thread
         assert_same_rows(cluster)

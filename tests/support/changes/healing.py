@@ -180,7 +180,7 @@ class SelfHealingCluster:
                 records = database.execute(
                     """SELECT value FROM settings WHERE value LIKE '%"writes":"writable"%'"""
                 ).fetchall()
-            return any(all(f",{member.port}]" in text for member in members) for (text,) in records)
+            return any(all(f'"port":{member.port}}}' in text for member in members) for (text,) in records)
 
         self.until(is_stored)
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from services.changes.journal.note_facts import read_facts
+from services.changes.journal.note_facts import facts_from_journal
 from services.changes.journal.store_journal import StoreJournal
 from services.leadership.election.lease_election import LeaseElection
 from services.model.keys import InstanceKey
@@ -121,5 +121,5 @@ async def test_the_facts_of_a_note_are_read_back_regardless_of_its_wording(store
     await journal.note("candidate db2 is a plain line")
     await journal.close()
     (found,) = await store.journal.open_recoveries()
-    (fact,) = read_facts(found.recovery, found.journal, await store.journal.steps(UID))
+    (fact,) = facts_from_journal(found.journal)
     assert (fact.code, fact.fields) == (NoteCode.EVIDENCE, {"text": "connection refused"})
