@@ -23,7 +23,7 @@ def await_predecessor(
     """
     deadline = LoadAwareDeadline(_EXIT_SECONDS)
     locks = [node_directory / name for name in LOCKS]
-    while holders := tuple(holder[0] for lock in locks if (holder := read_lock_holder(lock))):
+    while holders := tuple(holder.pid for lock in locks if (holder := read_lock_holder(lock))):
         if deadline.is_over or is_cancelled():
             return holders
         time.sleep(_POLL_SECONDS)

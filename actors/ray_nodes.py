@@ -8,9 +8,9 @@ import signal
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
+import psutil
 import ray
 
 from actors.handles import call_ray
@@ -65,8 +65,8 @@ def kill_abandoned_raylet(listed: Iterable[Listed]) -> bool:
     if not any(entry["NodeID"] == own and not entry["Alive"] for entry in listed):
         return False
     pid = int(os.environ.get(RAYLET_VARIABLE) or os.getppid())
-    with contextlib.suppress(OSError):
-        signal_if(pid, signal.SIGKILL, lambda: Path(f"/proc/{pid}/comm").read_text().strip() == "raylet")
+    with contextlib.suppress(OSError, psutil.Error):
+        signal_if(pid, signal.SIGKILL, lambda: psutil.Process(pid).name() == "raylet")
     return True
 
 

@@ -1,20 +1,19 @@
-"""A hook that trims ``ray start``, enabled with ``RAY_START_HOOK=actors.ray_start.lighten``.
+"""A hook that trims ``ray start``, enabled with ``RAY_START_HOOK=orchestray.lighten_ray_start``.
 
 A killed head node is back in service only when its actors are running. Other processes compete with them for
-CPU time during startup, so the hook omits those processes or lowers their priority.
+CPU time during startup, so the hook omits those processes or lowers their priority. It uses private
+interfaces of Ray, whose minor version is therefore pinned.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import sys
 from pathlib import Path
 from typing import Any
 
 from actors.processes import dashboard, launch
 from actors.processes.launch import WORKER_VARIABLE
-from actors.ray_versions import CHANGED, has_known_internals, replace_private, untested_ray_warning
 
 _NICENESS = 10
 _AGENT_OPTION = "--runtime_env_agent_command="
@@ -26,33 +25,18 @@ def lighten(parameters: Any, head: bool) -> None:
     The Ray client server is disabled: it is unused, takes 1.5 s of CPU time to start, and ``ray start`` has
     no option to omit it. The dashboard and its dozen processes run at a lower priority.
     """
-    guard(parameters, head)
-    if not has_known_internals():
-        print(f"orchestray: {untested_ray_warning()}", file=sys.stderr, flush=True)
-        return
-    try:
-        _fork_workers(parameters)
-        if head:
-            _trim_head_processes(parameters)
-    except (ImportError, AttributeError, OSError) as error:
-        print(f"orchestray: {CHANGED} ({error}), so the start is slower", file=sys.stderr, flush=True)
-
-
-def guard(parameters: Any, head: bool) -> None:
-    """Apply only the guard against outside contact. Ray has no public interface for it."""
-    os.environ.setdefault(
-        "RAY_GRAFANA_HOST", "DISABLED"
-    )  # Ray's default, localhost:3000, is orchestray's API
-    try:
-        _prevent_outside_contact(parameters)
-    except (ImportError, AttributeError) as error:
-        dashboard.warn_unguarded(error)
+    # Ray's default, localhost:3000, is orchestray's API.
+    os.environ.setdefault("RAY_GRAFANA_HOST", "DISABLED")
+    _prevent_outside_contact(parameters)
+    _fork_workers(parameters)
+    if head:
+        _trim_head_processes(parameters)
 
 
 def _trim_head_processes(parameters: Any) -> None:
     from ray._private import services
 
-    replace_private(parameters, "ray_client_server_port", None)
+    parameters.ray_client_server_port = None
     start = services.start_api_server
 
     def start_at_low_priority(*arguments: Any, **named: Any) -> Any:
@@ -73,22 +57,15 @@ def _prevent_outside_contact(parameters: Any) -> None:
     parameters.resources = {"TPU": 0, **(parameters.resources or {})}
     # `ray start` and an agent would look up the route to a public DNS server to name the host in messages.
     if parameters.node_ip_address:
-        replace_private(
-            services, "node_ip_address_from_perspective", lambda _=None: parameters.node_ip_address
-        )
+        services.node_ip_address_from_perspective = lambda _=None: parameters.node_ip_address
     local_agent = f"{_AGENT_OPTION}/usr/bin/env {ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR}=0 "
     start = services.start_ray_process
 
     def start_wrapped(words: list[str], process_type: str, *arguments: Any, **named: Any) -> Any:
         # Ray starts this process even with --include-dashboard=false.
         if process_type == ray_constants.PROCESS_TYPE_DASHBOARD:
-            try:
-                script = [Path(word).name for word in words].index("dashboard.py")
-                words = [*words[:script], dashboard.__file__, *words[script:]]
-            except ValueError as error:
-                dashboard.warn_unguarded(error)
-        if process_type == ray_constants.PROCESS_TYPE_RAYLET and _AGENT_OPTION not in " ".join(words):
-            dashboard.warn_unguarded(LookupError(f"the raylet has no option {_AGENT_OPTION}"))
+            script = [Path(word).name for word in words].index("dashboard.py")
+            words = [*words[:script], dashboard.__file__, *words[script:]]
         words = [word.replace(_AGENT_OPTION, local_agent) for word in words]
         return start(words, process_type, *arguments, **named)
 
@@ -100,6 +77,5 @@ def _fork_workers(parameters: Any) -> None:
     import ray
 
     default_worker = Path(ray.__file__).parent / "_private" / "workers" / "default_worker.py"
-    default_worker.stat()
-    replace_private(parameters, "worker_path", str(Path(launch.__file__)))
+    parameters.worker_path = launch.__file__
     os.environ[WORKER_VARIABLE] = str(default_worker)  # the raylet and its children inherit it

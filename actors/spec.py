@@ -31,6 +31,7 @@ from services.config.credentials import Credentials, read_credentials
 from services.config.ownership import refuse_foreign_file
 from services.config.raft_rules import lacks_credentials
 from services.host.clock import boot_id
+from services.host.files import replace_file
 
 _FOLDER = "configuration"
 _SOURCES = "sources"
@@ -154,20 +155,14 @@ def _copy(files: list[Path], target: Path, strict: bool) -> None:
     try:
         loaded = load(files, strict=strict)  # load the originals first, so that errors name them
         for number, source in enumerate(files):
-            _write(partial / f"{number:03}.json", source.read_bytes())
-        _write(partial / _SOURCES, json.dumps([str(file) for file in files]).encode())
-        _write(partial / _DERIVED_DEFAULTS, json.dumps(dict(loaded.raft_defaults)).encode())
+            replace_file(partial / f"{number:03}.json", source.read_bytes())
+        replace_file(partial / _SOURCES, json.dumps([str(file) for file in files]).encode())
+        replace_file(partial / _DERIVED_DEFAULTS, json.dumps(dict(loaded.raft_defaults)).encode())
         _read(partial, strict)  # validate again, because a file may have changed in the meantime
         partial.rename(target)
     except BaseException:
         shutil.rmtree(partial, ignore_errors=True)
         raise
-
-
-def _write(path: Path, content: bytes) -> None:
-    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    with os.fdopen(fd, "wb") as file:
-        file.write(content)
 
 
 def _read(folder: Path, strict: bool) -> LoadedConfiguration:

@@ -111,7 +111,7 @@ class LockHolder:
     async def hangs(self) -> bool:
         """Return whether the lock holder is hung. Without a holder, the actor is just slow to start."""
         holder = read_lock_holder(self._lock)
-        return holder is not None and await is_process_hung(holder[0])
+        return holder is not None and await is_process_hung(holder.pid)
 
     async def end(self) -> None:
         """Kill the lock holder, so that Ray restarts the actor."""

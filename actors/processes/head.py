@@ -23,7 +23,6 @@ from typing import Any
 
 from actors.processes import unused_agent, wait
 from actors.processes.launch import SOCKET_VARIABLE
-from actors.ray_versions import replace_private
 
 _OBJECT_STORE_BYTES = 80_000_000
 _PROCESSORS = 2
@@ -46,41 +45,21 @@ def command(options: Options) -> list[str]:
     return ["-m", "actors.processes.head", json.dumps(asdict(options))]
 
 
-def plain_command(options: Options) -> list[str]:
-    """Return the equivalent ``ray start`` arguments: slower and larger, but free of Ray's private API."""
-    values = {
-        "node-ip-address": options.address,
-        "port": options.port,
-        "num-cpus": _PROCESSORS,
-        "object-store-memory": _OBJECT_STORE_BYTES,
-        "min-worker-port": 0,
-        "max-worker-port": 0,
-        "temp-dir": options.directory,
-        "include-dashboard": bool(options.dashboard_port),
-        "dashboard-agent-listen-port": options.agent_port,
-        **({"dashboard-port": options.dashboard_port} if options.dashboard_port else {}),
-    }
-    words = (f"--{name}={value}" for name, value in values.items())
-    return ["-m", "ray.scripts.scripts", "start", "--head", "--block", "--disable-usage-stats", *words]
-
-
 def _main(options: Options) -> None:
     os.environ[SOCKET_VARIABLE] = options.forks
     importlib.import_module("ray._private.node")  # before the fork, so that both processes share it
-    # Ray 2.60 reads the raylet's PID at import time, so in that version the first worker starts the server.
-    if not sys.modules["ray"].__version__.startswith("2.60."):
-        with socket.socket(socket.AF_UNIX) as listener:
-            listener.bind(options.forks)
-            Path(options.forks).chmod(0o600)
-            listener.listen(1024)
-            head = os.getpid()
-            if os.fork() == 0:
-                from actors.processes.fork_server import become_orphan, serve
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(options.forks)
+        Path(options.forks).chmod(0o600)
+        listener.listen(1024)
+        head = os.getpid()
+        if os.fork() == 0:
+            from actors.processes.fork_server import become_orphan, serve
 
-                os.setsid()
-                become_orphan()
-                serve(listener, head)
-                return
+            os.setsid()
+            become_orphan()
+            serve(listener, head)
+            return
     processes = _start_ray(options)
     _close_on_exec()
     os.execv(sys.executable, [sys.executable, "-I", "-S", wait.__file__, *map(str, processes)])
@@ -134,7 +113,7 @@ def _disable_dashboard() -> None:
         return start(list(map(_stub_agent_option, words)), *arguments, **named)
 
     services.start_ray_process = start_without_agents
-    replace_private(services, "start_api_server", lambda *_, **__: ("", None))
+    services.start_api_server = lambda *_, **__: ("", None)
 
 
 def _stub_agent_option(word: str) -> str:

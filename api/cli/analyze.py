@@ -125,7 +125,7 @@ def _read(file: str) -> bytes:
 def _parse_instance_array(text: bytes) -> list[Any]:
     """Parse the JSON document and return its array of instances, without validating the elements."""
     try:
-        value = json.loads(text.decode("utf-8-sig"))
+        value = json.loads(text)
     except UnicodeDecodeError as error:
         raise AnalyzeError(f"is not UTF-8 text (byte {error.start})") from None
     except json.JSONDecodeError as error:

@@ -9,12 +9,11 @@ import os
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from http.client import HTTPException
 from pathlib import Path
-from urllib.error import HTTPError
 
 from actors.predecessor import await_predecessor
-from api.cli.own_node import LocalNodeClient
+from api.cli.client.http import StatusError
+from api.cli.own_node import ask_own_node
 from api.cli.preflight import PreflightError, node_lock
 from services.config import ConfigurationError, Settings, load
 from services.host.files import exists
@@ -85,12 +84,12 @@ def _why_stale(settings: Settings) -> str:
     deadline = time.monotonic() + _HEALTH_SECONDS
     while True:
         try:
-            LocalNodeClient(settings).get("api/raft-health", _HEALTH_SECONDS)
-        except HTTPError as error:
+            ask_own_node(settings, "api/raft-health", _HEALTH_SECONDS)
+        except StatusError as error:
             if time.monotonic() > deadline:
-                return f"is not healthy ({settings.own_url}/api/raft-health returns {error.code})"
-        except (OSError, ValueError, HTTPException) as error:
-            return f"is unreachable at {settings.own_url} ({getattr(error, 'reason', error)})"
+                return f"is not healthy ({error})"
+        except (OSError, ValueError) as error:
+            return f"is unreachable at {settings.own_url} ({error})"
         else:
             return ""
         time.sleep(0.2)

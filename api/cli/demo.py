@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import threading
 import time
 from collections.abc import Mapping
 from typing import Any
 
-from api.cli.own_node import LocalNodeClient
+from api.cli.own_node import ask_own_node
 from services.config import Settings
 from services.model.keys import InstanceKey
 
@@ -22,7 +21,7 @@ class DemoSummary:
     """Builds a summary of each sandbox failover. ``event`` is called from the event polling thread."""
 
     def __init__(self, settings: Settings) -> None:
-        self._node, self._url = LocalNodeClient(settings), settings.own_url
+        self._settings, self._url = settings, settings.own_url
         self._due: float | None = None
         self._summarized_uids: set[str] = set()
 
@@ -30,8 +29,10 @@ class DemoSummary:
         """Wait until the policy has made a failover lossless, and return whether it has."""
         deadline = time.monotonic() + _LOSSLESS_SECONDS
         while time.monotonic() < deadline and not stop.wait(0.2):
-            with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
-                loss = self._node.get(f"api/v2/clusters/{master}/rehearsal", _REPLY_SECONDS)["Loss"]
+            with contextlib.suppress(OSError, ValueError):
+                loss = ask_own_node(self._settings, f"api/v2/clusters/{master}/rehearsal", _REPLY_SECONDS)[
+                    "Loss"
+                ]
                 if loss and loss["IsLossless"]:
                     return True
         return False
@@ -45,8 +46,8 @@ class DemoSummary:
         if self._due is None or time.monotonic() < self._due:
             return []
         self._due = None
-        with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
-            for last in self._node.get("api/v2/recoveries", _REPLY_SECONDS)["Recoveries"][:1]:
+        with contextlib.suppress(OSError, ValueError):
+            for last in ask_own_node(self._settings, "api/v2/recoveries", _REPLY_SECONDS)["Recoveries"][:1]:
                 if last["NoWritesMs"] is not None and last["UID"] not in self._summarized_uids:
                     self._summarized_uids.add(last["UID"])
                     return self._summary(last)

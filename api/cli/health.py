@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import http.client
 import json
 import os
 import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from api.cli.own_node import LocalNodeClient
+from api.cli.own_node import ask_own_node
 from services.config import ConfigurationError, load
 
 _SOURCES_FILE = "ORCHESTRAY_SOURCES_FILE"
@@ -33,9 +32,13 @@ def run(words: Sequence[str]) -> int:
     try:
         sources_file = os.environ.get(_SOURCES_FILE)
         files = args.config or (json.loads(Path(sources_file).read_text()) if sources_file else None)
-        node = LocalNodeClient(load(files and [Path(file) for file in files]).settings)
-        print(node.get("health/ready" if args.ready else "health/live", _TIMEOUT_SECONDS)["status"])
-    except (ConfigurationError, OSError, ValueError, http.client.HTTPException) as error:
+        settings = load(files and [Path(file) for file in files]).settings
+        print(
+            ask_own_node(settings, "health/ready" if args.ready else "health/live", _TIMEOUT_SECONDS)[
+                "status"
+            ]
+        )
+    except (ConfigurationError, OSError, ValueError) as error:
         print(f"orchestray: the node is not healthy: {error}", file=sys.stderr)
         return 1
     return 0

@@ -20,8 +20,6 @@ from pathlib import Path
 from typing import IO
 
 from actors.processes import head, wait
-from actors.processes.dashboard import UNGUARDED
-from actors.ray_versions import CHANGED, has_known_internals
 from api.cli.node_command import PACKAGE_ROOT, Command, ForkedCommand, SubprocessCommand
 from services.host.dying_child import with_parent_death_signal
 from services.host.memory_kills import BASELINE_VARIABLE
@@ -52,7 +50,6 @@ _RAY_SETTINGS = {
     "RAY_USAGE_STATS_ENABLED": "0",
     "RAY_ROTATION_MAX_BYTES": "10000000",  # by default, each log can take 3 GB of /tmp
     "RAY_ROTATION_BACKUP_COUNT": "1",
-    "RAY_START_HOOK": "actors.ray_start.guard",  # for a plain `ray start`
     # By default, Ray checks every 100 ms for objects to free and for overdue transfers from other hosts.
     "RAY_raylet_check_gc_period_milliseconds": "10000",
     "RAY_object_manager_timer_freq_ms": "1000",
@@ -82,8 +79,6 @@ class RayHead:
         self._dashboard = dashboard
         self._port = self._dashboard_port = 0
         self._forks = ""
-        self.fast_start_error = ""
-        """The error that caused the fallback to a plain ``ray start``, or "" if there was none."""
         self._child: subprocess.Popen[bytes] | None = None
         self._token = os.environ.get("RAY_AUTH_TOKEN") or secrets.token_hex(32)
         metrics = {} if dashboard else _NO_METRICS_SETTINGS
@@ -98,18 +93,6 @@ class RayHead:
     def dashboard_url(self) -> str:
         return f"http://{LOOPBACK}:{self._dashboard_port}" if self._dashboard_port else ""
 
-    @property
-    def _is_plain(self) -> bool:
-        return bool(self.fast_start_error) or not has_known_internals()
-
-    def guard_warnings(self) -> set[str]:
-        logs = (
-            *self._directory.glob("*/head.log"),
-            *self._directory.glob("*/session_latest/logs/dashboard.err"),
-        )
-        lines = (line for log in logs for line in log.read_text(errors="replace").splitlines())
-        return {line.removeprefix("orchestray: ") for line in lines if UNGUARDED in line or CHANGED in line}
-
     def start(self, stop: threading.Event) -> None:
         """Start the head and wait until it listens or ``stop`` is set. Raises HeadFailedError or OSError."""
         fd = os.open(self.token_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -119,11 +102,8 @@ class RayHead:
             try:
                 self._start(self._directory / str(remaining), stop)
             except HeadFailedError as error:
-                is_port_taken = "in use" in str(error)
-                if remaining == 0 or (self._is_plain and not is_port_taken):
+                if remaining == 0 or "in use" not in str(error):
                     raise
-                if not is_port_taken:
-                    self.fast_start_error = str(error).splitlines()[-1]
             else:
                 return
 
@@ -153,7 +133,7 @@ class RayHead:
         self._port, agent_port, dashboard_port = _free_ports(3)
         self._dashboard_port = dashboard_port if self._dashboard else 0
         self._forks = str(directory / "forks")
-        return (head.plain_command if self._is_plain else head.command)(
+        return head.command(
             head.Options(
                 directory=str(directory),
                 address=LOOPBACK,

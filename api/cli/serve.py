@@ -20,13 +20,12 @@ from shlex import quote
 from types import FrameType
 from typing import Any
 
-from actors.ray_versions import untested_ray_warning
 from api.cli.demo import DemoSummary
 from api.cli.descendants import adopt_orphans, kill_descendants
 from api.cli.health import record_config_sources
 from api.cli.killed_processes import KilledProcesses
 from api.cli.output import Output
-from api.cli.own_node import LocalNodeClient
+from api.cli.own_node import follow_events
 from api.cli.preflight import PreflightError, check_host_ready, check_settings, node_lock
 from api.cli.ray_head import HeadFailedError, RayHead
 from api.cli.sandbox_options import add_sandbox_options, passed_sandbox_options, sandbox_image, sandbox_spec
@@ -164,16 +163,10 @@ class _Supervisor:
                 earlier_oom_kills=self._killed.memory.baseline,
             )
             self._head.start(self._stop)
-            if warning := untested_ray_warning():
-                self._output.say(warning)
-            if why := self._head.fast_start_error:
-                self._output.say(f"the fast start of Ray failed ({why}): using a plain `ray start`")
             if not self._stop.is_set():
                 self._start_actors(self._head, loaded)
             if self._stop.is_set():
                 return 0
-            for warning in self._head.guard_warnings():
-                self._output.say(warning)
             self._output.say(f"serving {url}  (Ctrl-C stops everything)")
             self._notify_ready()
             if self._head.dashboard_url:
@@ -256,8 +249,9 @@ class _Supervisor:
             if self._sandbox is not None:
                 summary.event(event)
 
-        node = LocalNodeClient(settings)
-        threading.Thread(target=node.follow_events, args=(print_event,), name="narrator", daemon=True).start()
+        threading.Thread(
+            target=follow_events, args=(settings, print_event), name="narrator", daemon=True
+        ).start()
         if self._sandbox is not None:
             if self._sandbox.topology.spec.self_healing and not summary.await_lossless(
                 self._sandbox.seed, self._stop

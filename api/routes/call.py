@@ -24,7 +24,6 @@ from api.local_callers import Origin
 from api.replies import JsonText, SnapshotCache, cached, envelope, envelope_json
 from api.routes.descriptions import DESCRIPTIONS
 from api.stream import Broadcast
-from api.web_files import WebFiles
 from api.wire.instance_cache import InstanceJsonCache
 from api.wire.instances import instance_to_wire
 from services.config import Settings
@@ -69,7 +68,6 @@ class Api:
     outlooks: OutlookCache = field(default_factory=OutlookCache)
     overviews: OverviewCache = field(init=False)
     broadcast: Broadcast = field(init=False)
-    files: WebFiles = field(init=False)
     recovery_lines: RecoveryLineBuilder = field(default_factory=RecoveryLineBuilder)
     served: list[tuple[str, APIRouter]] = field(default_factory=list)
     """The registered routers, each with its path prefix."""
@@ -83,7 +81,6 @@ class Api:
         self.overviews = OverviewCache(self.outlooks)
         self.broadcast = Broadcast(self.node, self.overviews)
         self.failed_logins = FailedLogins(self.node.events)
-        self.files = WebFiles(self.url_prefix)
 
 
 class Call:

@@ -8,6 +8,7 @@ from api.former_addresses import RECOVERY_BY_ID, redirect_target
 from api.replies import not_found, plain
 from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.routing import read_router, route
+from api.web_files import INDEX, file_reply, page_reply
 from services.host.times import utc_now
 from services.store.errors import StoreError
 from services.store.recoveries import RecoveryFilter
@@ -27,7 +28,7 @@ async def home(call: ToCall) -> Response:
 async def clusters(call: ToCall) -> Response:
     """Serve the web UI, or a plain-text cluster list to clients that do not request HTML, such as curl."""
     if "text/html" in call.request.headers.get("accept", ""):
-        return _serve_index(call)
+        return page_reply(call.api.url_prefix)
     lines = [
         f"{cluster.name}  {cluster.alias}  {len(cluster.instance_keys)} instances"
         for cluster in call.topology.clusters
@@ -39,15 +40,14 @@ async def clusters(call: ToCall) -> Response:
 async def view(call: ToCall) -> Response:
     """Serve a static file, redirect an orchestrator URL, or serve the page, which selects its view by URL."""
     path = call.param("path")
-    file_reply = call.api.files.reply(path, call.request.headers)
-    if file_reply is not None:
-        return file_reply
+    if path != INDEX and (file := await file_reply(path, call.request.scope)) is not None:
+        return file
     target = redirect_target(path)
     if target.startswith(RECOVERY_BY_ID):
         target = await _recovery_url(call, target.removeprefix(RECOVERY_BY_ID))
     if target:
         return _redirect(call, target)
-    return not_found() if path.endswith(_STATIC_SUFFIXES) else _serve_index(call)
+    return not_found() if path.endswith(_STATIC_SUFFIXES) else page_reply(call.api.url_prefix)
 
 
 async def _recovery_url(call: Call, text: str) -> str:
@@ -57,11 +57,6 @@ async def _recovery_url(call: Call, text: str) -> str:
     except BadRequestError, StoreError:
         return "recoveries"
     return f"recovery/{matches[0].uid}" if matches else "recoveries"
-
-
-def _serve_index(call: Call) -> Response:
-    page = call.api.files.reply("index.html", call.request.headers)
-    return page if page is not None else plain("The web UI files are missing: reinstall orchestray\n", 500)
 
 
 def _redirect(call: Call, path: str) -> Response:

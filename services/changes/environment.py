@@ -14,7 +14,7 @@ from services.changes.client_traffic import WITHOUT_PROXY, Clients
 from services.changes.commit_locks import CommitLock, CommitLocks
 from services.changes.deposed_locks import DeposedLocks
 from services.changes.journal.recovery_record import RecoveryRecord
-from services.changes.journal.saved_state import BEFORE_KIND
+from services.changes.journal.saved_state import BEFORE_KIND, encode_states
 from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.channel_settings import ChannelState

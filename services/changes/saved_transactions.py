@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import secrets
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
 from services.changes.runner import ChangeRunner
 from services.changes.steps.replication_account import ReplicationAccount
+from services.host.files import replacing
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
@@ -140,30 +140,13 @@ async def _dump_to_file(
     server: Instance, wanted: TransactionSet, accounts: _Accounts, path: Path
 ) -> DumpResult:
     """Dump transactions to a temporary file, and rename it to ``path`` once it is complete and synced."""
-    partial = path.with_suffix(".partial")
     await asyncio.to_thread(path.parent.mkdir, mode=0o700, parents=True, exist_ok=True)
-    try:
-        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-            dumped = await _dump(server, wanted, accounts, file.write, _SAVE_SECONDS)
-        await asyncio.to_thread(_rename_durably, partial, path)
-    finally:
-        with suppress(OSError):
-            partial.unlink()
+    with ExitStack() as stack:
+        dumped = await _dump(
+            server, wanted, accounts, stack.enter_context(replacing(path)).write, _SAVE_SECONDS
+        )
+        await asyncio.to_thread(stack.pop_all().close)
     return dumped
-
-
-def _rename_durably(partial: Path, path: Path) -> None:
-    _sync(partial)
-    partial.rename(path)
-    _sync(path.parent)
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 async def _dump(

@@ -5,7 +5,6 @@ A byte order mark determines the encoding. The default is UTF-8.
 
 from __future__ import annotations
 
-import codecs
 import json
 import os
 import re
@@ -18,7 +17,6 @@ from services.config.errors import ConfigurationError
 
 MAX_FILE_BYTES = 8 * 1024 * 1024
 _MAX_DIGITS = 400
-_BOMS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 _CONSTANT = r'"(?:[^"\\]|\\.)*"|(-?Infinity|NaN)'
 
 
@@ -105,12 +103,10 @@ def _read_bytes(path: Path) -> bytes:
 
 def _decode(path: Path, content: bytes) -> tuple[str, list[str]]:
     """Return the decoded text, and a warning with the line number if the encoding is invalid."""
-    encoding = next((name for mark, name in _BOMS if content.startswith(mark)), "utf-8")
-    try:
-        return content.decode(encoding), []
-    except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-    return content.decode(encoding, "replace"), [f"{path}: line {line}: is not UTF-8; save the file as UTF-8"]
+    text = content.decode(json.detect_encoding(content), "replace")
+    valid, damage, _ = text.partition("\N{REPLACEMENT CHARACTER}")
+    line = valid.count("\n") + 1
+    return text, [f"{path}: line {line}: is not UTF-8; save the file as UTF-8"] if damage else []
 
 
 def _parse_int(digits: str) -> int:

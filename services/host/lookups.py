@@ -71,5 +71,13 @@ def _complete_future(future: asyncio.Future[Any], result: object, failure: Excep
         future.set_exception(failure)
 
 
+def addresses_of(host: str) -> list[str]:
+    """Resolve a host in this thread. Return no addresses if that fails."""
+    try:
+        return list(dict.fromkeys(str(address[0]) for *_, address in _resolve(host)))
+    except OSError, UnicodeError:
+        return []
+
+
 def _resolve(host: str) -> list[Any]:
     return socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)

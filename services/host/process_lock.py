@@ -14,7 +14,7 @@ import signal
 import time
 from pathlib import Path
 
-from services.host.signals import signal_if
+from services.host.processes import Process
 
 _RETRY_SECONDS = 0.05
 
@@ -47,32 +47,16 @@ class ProcessLock:
                     kill_lock_holder(self._path)
                 await asyncio.sleep(_RETRY_SECONDS)
         self._fd = fd
-        os.ftruncate(fd, 0)
-        os.pwrite(fd, f"{os.getpid()} {_start_time(os.getpid())}\n".encode(), 0)
+        Process.of(os.getpid()).write(self._path)
 
 
-def read_lock_holder(path: Path) -> tuple[int, int] | None:
-    """Return the lock holder's PID and start time (clock ticks since boot), or None if it is not running."""
-    try:
-        pid, started = (int(part) for part in path.read_text().split())
-    except OSError, ValueError:
-        return None
-    return (pid, started) if _start_time(pid) == started else None
+def read_lock_holder(path: Path) -> Process | None:
+    """Return the process that holds the lock, or None if it is not running."""
+    holder = Process.read(path)
+    return holder if holder is not None and holder.is_alive else None
 
 
 def kill_lock_holder(path: Path) -> int | None:
     """Send SIGKILL to the process that holds the lock. Returns its PID, or None if there is no holder."""
-    holder = read_lock_holder(path)
-    if holder is None:
-        return None
-    pid, started = holder
-    return pid if signal_if(pid, signal.SIGKILL, lambda: _start_time(pid) == started) else None
-
-
-def _start_time(pid: int) -> int:
-    """Return a process's start time (field 22 of /proc/PID/stat), or 0 if the process does not exist."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except OSError:
-        return 0
-    return int(stat.rpartition(")")[2].split()[19])
+    holder = Process.read(path)
+    return holder.pid if holder is not None and holder.signal(signal.SIGKILL) else None

@@ -13,12 +13,14 @@ import os
 import time
 from pathlib import Path
 
+import psutil
+
 _OBSERVED_SECONDS = 0.5
 _CHECKS = 5
 _BUSY_FRACTION = 0.5
 """A thread counts as busy if it was running or waiting for a CPU for this fraction of the time."""
 _FACTOR_MAX = 10.0
-_STOPPED = frozenset("TtZX")
+_STOPPED = (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP, psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
 
 
 async def is_process_hung(pid: int) -> bool:
@@ -27,7 +29,7 @@ async def is_process_hung(pid: int) -> bool:
     Returns False if it is running or waiting for a CPU, or if this process is waiting for a CPU and may have
     an unread reply. A stopped process is detected immediately; any other is observed for half a second.
     """
-    if _is_stopped(pid):
+    if _status(pid) in _STOPPED:
         return True
     began, theirs, ours = time.monotonic(), _cpu_times(pid), _cpu_times(os.getpid())
     runnable = _runnable_threads(pid)
@@ -44,10 +46,6 @@ async def is_process_hung(pid: int) -> bool:
     return not (is_busy or is_self_starved)
 
 
-def _is_stopped(pid: int) -> bool:
-    return _state(Path(f"/proc/{pid}")) in _STOPPED
-
-
 def _threads(pid: int) -> list[Path]:
     """Return the ``/proc`` directories of the process's threads, or nothing if it has exited."""
     try:
@@ -58,15 +56,15 @@ def _threads(pid: int) -> list[Path]:
 
 def _runnable_threads(pid: int) -> set[str]:
     """Return the IDs of the process's threads that are running or waiting for a CPU."""
-    return {thread.name for thread in _threads(pid) if _state(thread) == "R"}
+    return {thread.name for thread in _threads(pid) if _status(int(thread.name)) == psutil.STATUS_RUNNING}
 
 
-def _state(process: Path) -> str:
-    """Return the state letter of a process or thread, or "Z" (zombie) if it has exited."""
+def _status(pid: int) -> str:
+    """Return the status of a process or a thread."""
     try:
-        return (process / "stat").read_text().rpartition(")")[2].split()[0]
-    except OSError, IndexError:
-        return "Z"
+        return psutil.Process(pid).status()
+    except psutil.Error:
+        return psutil.STATUS_DEAD
 
 
 def _cpu_times(pid: int) -> dict[str, tuple[int, int]]:

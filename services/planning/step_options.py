@@ -1,15 +1,13 @@
 """Typed options for each family of steps.
 
-The journal stores a step's options in the text field ``argument``, using ``encode`` and ``decode``. The
-format must stay compatible, so that a leader running an earlier release can resume the step.
+The journal stores a step's options in the text field ``argument``, using ``encode`` and ``decode``.
+That text is a stored format.
 """
 
 from __future__ import annotations
 
 import json
-from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import ClassVar, Self
 
@@ -20,6 +18,7 @@ from services.model.external_channel import ExternalChannel
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.durability_record import DurabilityRecord
 from services.model.scheduled_event import ScheduledEvent
+from services.model.value import Value
 
 
 class Threads(StrEnum):
@@ -41,21 +40,9 @@ class Threads(StrEnum):
         return self in (Threads.APPLIER, Threads.BOTH)
 
 
-class StepOptions(ABC):
-    __slots__ = ()
+class StepOptions(Value, frozen=True):
+    """By default the options are flags, and ``WORDS`` has the journal's word for each field."""
 
-    @abstractmethod
-    def encode(self) -> str: ...
-
-    @classmethod
-    @abstractmethod
-    def decode(cls, text: str) -> Self: ...
-
-
-class _Flags(StepOptions):
-    """Options that consist of flags. ``WORDS`` has the journal's word for each field."""
-
-    __slots__ = ()
     WORDS: ClassVar[Mapping[str, str]] = {}
 
     def encode(self) -> str:
@@ -66,16 +53,23 @@ class _Flags(StepOptions):
         return cls(**{name: word in text.split() for name, word in cls.WORDS.items()})
 
 
-@dataclass(frozen=True, slots=True)
-class NoOptions(_Flags):
+class _OneValue(StepOptions, frozen=True):
+    def encode(self) -> str:
+        return str(*msgspec.structs.astuple(self))
+
+    @classmethod
+    def decode(cls, text: str) -> Self:
+        return msgspec.convert({cls.__struct_fields__[0]: text}, cls, strict=False)
+
+
+class NoOptions(StepOptions, frozen=True):
     pass
 
 
 NO_OPTIONS = NoOptions()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ApplierOptions(_Flags):
+class ApplierOptions(StepOptions, frozen=True, kw_only=True):
     starts_applier: bool = False
     """Start the SQL thread of a stopped or delayed replica. A rollback stops it again."""
     even_if_stalled: bool = False
@@ -84,8 +78,7 @@ class ApplierOptions(_Flags):
     WORDS: ClassVar = {"starts_applier": "start-applier", "even_if_stalled": "even-if-stalled"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OldMasterOptions(_Flags):
+class OldMasterOptions(StepOptions, frozen=True, kw_only=True):
     """At most one of these flags is set. With either, no transactions are fetched from the old master."""
 
     has_lost_data: bool = False
@@ -96,8 +89,7 @@ class OldMasterOptions(_Flags):
     WORDS: ClassVar = {"has_lost_data": "has-lost-data", "even_if_writable": "even-if-writable"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RepointOptions(StepOptions):
+class RepointOptions(StepOptions, frozen=True, kw_only=True):
     discards_surplus: bool = False
     """With GTID: discard the transactions at the end of the relay log, which were never acknowledged."""
     expected_position: str = ""
@@ -111,8 +103,7 @@ class RepointOptions(StepOptions):
         return cls(discards_surplus=True) if text == "discard-surplus" else cls(expected_position=text)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MoveOptions(StepOptions):
+class MoveOptions(StepOptions, frozen=True, kw_only=True):
     origin: InstanceKey = NO_KEY
     """The replica's source when the move was planned."""
     reconnects: bool = False
@@ -126,8 +117,7 @@ class MoveOptions(StepOptions):
         return cls(reconnects=True) if text == "again" else cls(origin=_parse_key(text))
 
 
-@dataclass(frozen=True, slots=True)
-class RejoinOptions(StepOptions):
+class RejoinOptions(StepOptions, frozen=True):
     template: InstanceKey
     """The server whose channel settings and replication account are copied."""
 
@@ -139,16 +129,14 @@ class RejoinOptions(StepOptions):
         return cls(_parse_key(text))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TakeoverOptions(_Flags):
+class TakeoverOptions(StepOptions, frozen=True, kw_only=True):
     kills_blockers: bool = False
     """Kill the connections that would block the switch."""
 
     WORDS: ClassVar = {"kills_blockers": "end-transactions"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReadOnlyOptions(_Flags):
+class ReadOnlyOptions(StepOptions, frozen=True, kw_only=True):
     all_accounts: bool = False
     """Block writes by privileged accounts too, if the flavour can."""
     fences: bool = False
@@ -157,8 +145,7 @@ class ReadOnlyOptions(_Flags):
     WORDS: ClassVar = {"all_accounts": "all", "fences": "ending-sessions"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SemiSyncOptions(StepOptions):
+class SemiSyncOptions(StepOptions, frozen=True, kw_only=True):
     enabled: bool
 
     def encode(self) -> str:
@@ -169,61 +156,34 @@ class SemiSyncOptions(StepOptions):
         return cls(enabled=text == "1")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RelayLogOptions(_Flags):
+class RelayLogOptions(StepOptions, frozen=True, kw_only=True):
     applies_all: bool = False
     """Apply the whole relay log, even if the source could send it again."""
 
     WORDS: ClassVar = {"applies_all": "all"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RefetchOptions(_Flags):
+class RefetchOptions(StepOptions, frozen=True, kw_only=True):
     may_have_acknowledged: bool = False
     """The relay log may hold acknowledged commits, which a failover must find on another server."""
 
     WORDS: ClassVar = {"may_have_acknowledged": "may-have-acknowledged"}
 
 
-@dataclass(frozen=True, slots=True)
-class DelayOptions(StepOptions):
+class DelayOptions(_OneValue, frozen=True):
     seconds: int
 
-    def encode(self) -> str:
-        return str(self.seconds)
 
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(int(text))
-
-
-@dataclass(frozen=True, slots=True)
-class PurgeOptions(StepOptions):
+class PurgeOptions(_OneValue, frozen=True):
     first_kept: str
     """The name of the oldest binary log to keep."""
 
-    def encode(self) -> str:
-        return self.first_kept
 
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(text)
-
-
-@dataclass(frozen=True, slots=True)
-class KillOptions(StepOptions):
+class KillOptions(_OneValue, frozen=True):
     connection_id: int
 
-    def encode(self) -> str:
-        return str(self.connection_id)
 
-    @classmethod
-    def decode(cls, text: str) -> Self:
-        return cls(int(text))
-
-
-@dataclass(frozen=True, slots=True)
-class EventOptions(StepOptions):
+class EventOptions(StepOptions, frozen=True):
     events: tuple[ScheduledEvent, ...]
 
     def encode(self) -> str:
@@ -234,8 +194,7 @@ class EventOptions(StepOptions):
         return cls(tuple(ScheduledEvent(schema, name) for schema, name in json.loads(text)))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CopyOptions(_Flags):
+class CopyOptions(StepOptions, frozen=True, kw_only=True):
     by_hook: bool = False
     """Copy with ``RebuildProcesses`` instead of CLONE."""
     must_be_empty: bool = False
@@ -246,8 +205,7 @@ class CopyOptions(_Flags):
     WORDS: ClassVar = {"by_hook": "by-hook", "must_be_empty": "must-be-empty", "accepts_loss": "accept-loss"}
 
 
-@dataclass(frozen=True, slots=True)
-class RewindOptions(StepOptions):
+class RewindOptions(StepOptions, frozen=True):
     start: BinlogCoordinates
     """Where the first extra transaction begins in the server's binary logs."""
     extra: str
@@ -259,12 +217,11 @@ class RewindOptions(StepOptions):
 
     @classmethod
     def decode(cls, text: str) -> Self:
-        file, position, extra, kept = json.loads(text[text.index("[") :])  # the kind may precede it
+        file, position, extra, kept = json.loads(text)
         return cls(BinlogCoordinates(file, position), extra, kept)
 
 
-@dataclass(frozen=True, slots=True)
-class DurabilityOptions(StepOptions):
+class DurabilityOptions(StepOptions, frozen=True):
     record: DurabilityRecord
 
     def encode(self) -> str:
@@ -275,8 +232,7 @@ class DurabilityOptions(StepOptions):
         return cls(DurabilityRecord.from_json(text))
 
 
-@dataclass(frozen=True, slots=True)
-class AwaitOptions(StepOptions):
+class AwaitOptions(StepOptions, frozen=True):
     count: int  # the number of these replicas that must catch up
     replicas: tuple[InstanceKey, ...]
 
@@ -289,16 +245,14 @@ class AwaitOptions(StepOptions):
         return cls(int(count), tuple(map(_parse_key, addresses)))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BlockedOptions(_Flags):
+class BlockedOptions(StepOptions, frozen=True, kw_only=True):
     needs_waiting_commits: bool = False
     """Waiting commits are the only evidence of the blockage, so they must still be waiting."""
 
     WORDS: ClassVar = {"needs_waiting_commits": "commits-wait"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SwitchOptions(_Flags):
+class SwitchOptions(StepOptions, frozen=True, kw_only=True):
     stays_read_only: bool = False
     """The cluster is a standby, so the new master is not made writable."""
     sets_position: bool = False
@@ -313,8 +267,7 @@ class SwitchOptions(_Flags):
     }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExternalOptions(StepOptions):
+class ExternalOptions(StepOptions, frozen=True, kw_only=True):
     channels: tuple[ExternalChannel, ...] = ()
     moves: bool = False
     """Another server will resume the channels."""

@@ -21,10 +21,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from services.host.processes import Process
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import BinaryNotFoundError, ServerFailedError
 from services.sandbox.flavours import MARIADB, MYSQL
-from services.sandbox.processes import Child, Process
+from services.sandbox.processes import Child
 
 DEFAULT_IMAGE = "mysql:8.4"
 

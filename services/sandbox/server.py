@@ -22,12 +22,13 @@ from pymysql.connections import Connection
 from pymysql.cursors import DictCursor
 
 from services.host.ports import LOOPBACK, free_port, is_free
+from services.host.processes import Process
 from services.model.keys import InstanceKey
 from services.mysql.protocol.session_state import SessionDriver
 from services.sandbox.binaries import Mysqld
 from services.sandbox.errors import ServerFailedError
 from services.sandbox.flavours import Flavour
-from services.sandbox.processes import Child, Process
+from services.sandbox.processes import Child
 from services.sandbox.template import copy_template
 
 LONGEST_FOLDER = 95

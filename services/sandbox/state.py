@@ -14,19 +14,19 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import tempfile
 import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+from services.host.files import replace_file
 from services.host.ports import LOOPBACK
+from services.host.processes import Process
 from services.model.keys import InstanceKey
 from services.sandbox.accounts import SCHEMA, Account, Accounts
 from services.sandbox.errors import SandboxStateError
 from services.sandbox.flavours import FLAVOURS, MARIADB
 from services.sandbox.kinds import DEFAULT_KIND
-from services.sandbox.processes import Process
 from services.sandbox.server import OPTIONS_FILE, PROCESS_FILE
 
 CLIENT_FILE = "app.cnf"
@@ -111,12 +111,12 @@ def save(state: Sandbox, directory: Path) -> None:
         "accounts": asdict(state.accounts),
         "servers": [{"name": name, "host": key.hostname, "port": key.port} for name, key in state.servers],
     }
-    _write_private(directory / _STATE_FILE, _json(content))
+    replace_file(directory / _STATE_FILE, _json(content))
     if state.servers:
         query = FLAVOURS[state.kind].account_query if state.kind in FLAVOURS else ""
         settings = settings_for(state.accounts.orchestray, state.servers[0][1], query)
         settings |= healing_settings(state.kind) if state.self_healing else {}
-        _write_private(directory / CONFIGURATION_FILE, _json(settings))
+        replace_file(directory / CONFIGURATION_FILE, _json(settings))
         write_client_options(state.accounts.application, directory)
 
 
@@ -124,7 +124,7 @@ def write_client_options(account: Account, directory: Path) -> Path:
     """Write a MySQL client option file and return its path, so that no password has to be printed."""
     file = directory / CLIENT_FILE
     client = f"[client]\nuser={account.user}\npassword={account.password}\nhost={LOOPBACK}\n"
-    _write_private(file, f"{client}[mysql]\ndatabase={SCHEMA}\n")
+    replace_file(file, f"{client}[mysql]\ndatabase={SCHEMA}\n".encode())
     return file
 
 
@@ -163,17 +163,5 @@ def forget(state: Sandbox, directory: Path) -> None:
         (directory / file).unlink(missing_ok=True)
 
 
-def _json(content: object) -> str:
-    return json.dumps(content, indent=2) + "\n"
-
-
-def _write_private(file: Path, text: str) -> None:
-    """Atomically replace a file with one that only the current user can read."""
-    descriptor, partial = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")  # mode 0600
-    try:
-        with os.fdopen(descriptor, "w") as stream:
-            stream.write(text)
-        Path(partial).replace(file)
-    except BaseException:
-        Path(partial).unlink(missing_ok=True)
-        raise
+def _json(content: object) -> bytes:
+    return json.dumps(content, indent=2).encode() + b"\n"

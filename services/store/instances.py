@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -60,7 +60,7 @@ class InstanceStore(StorePart):
         if rows:
             await self._database.write(lambda connection: connection.execute(statement, rows))
 
-    async def add(self, keys: Iterable[InstanceKey]) -> None:
+    async def add(self, keys: Collection[InstanceKey]) -> None:
         """Add servers that have not been polled yet. Servers that are already known are left unchanged."""
         wanted = set(keys)
 
@@ -71,7 +71,7 @@ class InstanceStore(StorePart):
         if wanted:
             await self._database.write(work)
 
-    async def forget(self, keys: Iterable[InstanceKey]) -> None:
+    async def forget(self, keys: Collection[InstanceKey]) -> None:
         """Delete the given servers, ignoring unknown keys. Their registrations are kept."""
         rows = [{"of_host": key.hostname, "of_port": key.port} for key in keys]
         statement = delete(KNOWN_INSTANCES).where(_IS_GIVEN_SERVER)

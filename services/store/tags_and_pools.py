@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from dataclasses import replace
 
 from sqlalchemy import Connection, delete, select
@@ -78,7 +78,7 @@ class PoolStore(StorePart):
     async def submit(
         self,
         pool: str,
-        keys: Iterable[InstanceKey],
+        keys: Collection[InstanceKey],
         *,
         at: str,
         expires_at: str,

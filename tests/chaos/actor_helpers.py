@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 from typing import Any
 
-from services.sandbox.processes import Process
+from services.host.processes import Process
 from services.sandbox.server import MySQLServer
 from tests.support.hosts.promises import Promise
 from tests.support.nodes.node import Node, WatchedCluster

@@ -6,7 +6,7 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-from services.sandbox.processes import Process
+from services.host.processes import Process
 from tests.chaos.network import Host
 from tests.support.nodes.node import Node
 from tests.support.waiting import wait_until

@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from services.sandbox.processes import Process
+from services.host.processes import Process
 from tests.chaos.actor_helpers import assert_no_duplicate_actors
 from tests.support.hosts.promises import Promise
 from tests.support.nodes.node import WatchedCluster

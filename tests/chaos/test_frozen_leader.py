@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 
+from services.host.processes import Process
 from services.sandbox.binaries import Mysqld
-from services.sandbox.processes import Process
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.mysql.general_log import general_log, start_general_log

@@ -12,10 +12,10 @@ import signal
 import time
 from contextlib import ExitStack, contextmanager, suppress
 
+from services.host.processes import Process
 from services.sandbox.accounts import Accounts
 from services.sandbox.flavours import MARIADB
 from services.sandbox.kinds import find_server_binary
-from services.sandbox.processes import Process
 from tests.chaos.network import networked
 from tests.support.folders import server_directory
 from tests.support.nodes.node import http_get, settings_of

@@ -30,6 +30,7 @@ from services.monitoring.policy import InventoryPolicy
 from services.monitoring.store_sync import StoreSync
 from services.store.recoveries import RecoveryFilter
 from services.store.store import Store
+from tests.support.nodes.releases import LAST_RELEASE
 
 RELEASED = Path(__file__).parents[1] / "data" / "released" / "291b2ca"
 RECORDED_AT = "2026-12-17T19:52:45Z"
@@ -52,6 +53,11 @@ VOLATILE_FIELDS = {
 """Fields that the store does not keep, or that changed between the reply and the last write."""
 MOVED_SINCE_WRITTEN = {"7aaf5d29": {"ReadBinlogCoordinates", "ExecBinlogCoordinates", "RelaylogCoordinates"}}
 """That store was last written before a replica had reconnected to the successor."""
+
+
+def test_the_data_of_each_released_store_is_kept() -> None:
+    stores = RELEASED.parent.glob("*/orchestray.db.gz")
+    assert {store.parent.name for store in stores} == set(WRITTEN_AT) >= {LAST_RELEASE}
 
 
 def recorded_reply(name: str, release: str = RELEASED.name) -> Any:

@@ -18,7 +18,6 @@ import yaml
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from actors import ray_versions
 from actors.processes import dashboard
 from services.config import load
 from services.host.ports import free_port
@@ -208,7 +207,7 @@ def test_the_python_version_is_the_same_everywhere() -> None:
         assert set(re.findall(r"(?i)python ?(3\.\d+)", (ROOT / name).read_text())) == {series}, name
 
 
-def test_the_constraints_pin_each_dependency_once_and_a_ray_with_the_fast_start() -> None:
+def test_the_constraints_pin_each_dependency_once() -> None:
     environment = {"extra": ""}
 
     def applying(lines: list[str]) -> list[Requirement]:
@@ -221,7 +220,6 @@ def test_the_constraints_pin_each_dependency_once_and_a_ray_with_the_fast_start(
     for needed in applying(requires("orchestray") or []):
         (version,) = (version for name, version in pins if name == canonicalize_name(needed.name))
         assert version in needed.specifier
-    assert dict(pins)["ray"].startswith(ray_versions._KNOWN)
 
 
 def test_kubernetes_accepts_the_manifests() -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from services.sandbox.processes import Process
+from services.host.processes import Process
 from tests.runner import __main__ as runner
 from tests.runner import parts
 from tests.runner.__main__ import main

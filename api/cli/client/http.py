@@ -48,7 +48,11 @@ class UnknownOutcomeError(ClientError):
     """A request for a change was sent, but no reply arrived."""
 
 
-class _NoReplyError(Exception):
+class StatusError(OSError):
+    """The server has answered with a status other than 200."""
+
+
+class _NoReplyError(OSError):
     """No complete response arrived. ``sent`` is True if the server may have received the request."""
 
     def __init__(self, reason: str, *, sent: bool) -> None:
@@ -116,6 +120,13 @@ class Api:
             f"Cannot access orchestrator at {mask_credentials(self.url)}.  "
             f"Check ORCHESTRATOR_API is configured correctly and orchestrator is running{advice}"
         )
+
+    def get_once(self, path: str, limit_seconds: float) -> Any:
+        """Return the parsed body of a successful reply, without retries. Raises OSError or ValueError."""
+        status, body = _fetch(f"{self.url}/{path}", self.headers, self.tls, limit_seconds)
+        if status != http.HTTPStatus.OK:
+            raise StatusError(f"{self.url}/{path} returns {status}")
+        return json.loads(body)
 
     def post(self, path: str, value: object) -> Any:
         """POST a value as JSON, without retries, and return the reply's ``Details``. Raises ClientError."""

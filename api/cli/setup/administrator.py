@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
@@ -95,15 +94,6 @@ class Administrator:
                     "(docs/start/setup.md)"
                 ) from None
             raise
-
-
-def addresses_of(key: InstanceKey) -> list[str]:
-    """Return no addresses if the name does not resolve."""
-    try:
-        found = socket.getaddrinfo(key.hostname, key.port, type=socket.SOCK_STREAM)
-    except OSError, UnicodeError:
-        return []
-    return list(dict.fromkeys(str(address[4][0]) for address in found))
 
 
 def _read_login(options: Options) -> tuple[str, Secret]:

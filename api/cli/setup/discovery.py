@@ -8,10 +8,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from api.cli.check_report import survey_all
-from api.cli.setup.administrator import Administrator, addresses_of
+from api.cli.setup.administrator import Administrator
 from api.cli.setup.options import Options
 from api.cli.setup.terminal import SetupError, confirm, has_terminal
 from services.config import Settings
+from services.host.lookups import addresses_of
 from services.model.addresses import endpoint_matches, is_allowed
 from services.model.cluster import Cluster
 from services.model.instance import Instance
@@ -47,7 +48,7 @@ def typed_servers(options: Options, settings: Settings) -> dict[InstanceKey, lis
     typed = {}
     for text in options.hosts:
         key = InstanceKey.parse(text, settings.DefaultInstancePort)
-        typed[key] = addresses_of(key)
+        typed[key] = addresses_of(key.hostname)
         if not typed[key]:
             raise SetupError(f"the name {key.hostname} does not resolve: correct it, or the DNS")
         if not any(is_allowed(address, settings.MySQLTopologyAllowedNetworks) for address in typed[key]):
@@ -69,7 +70,7 @@ def find_cluster(
             for key, claim in claims.items()
             if key.hostname not in options.not_a_server
             and not inventory.policy.ignores_host(key)
-            and (addresses := addresses_of(key))
+            and (addresses := addresses_of(key.hostname))
             and not admin.trusts(addresses)
         }
         if not _confirm_hosts(unconfirmed, admin, options, settings):
@@ -119,7 +120,7 @@ def _confirm_hosts(
         )
     is_extended = False
     for key, claim in reported.items():
-        addresses = addresses_of(key)
+        addresses = addresses_of(key.hostname)
         where = "" if addresses == [key.hostname] else f" ({', '.join(addresses)})"
         if confirm(f"{claim}{where}. Log in there as {admin.user}?"):
             admin.trust(addresses)

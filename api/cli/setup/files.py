@@ -11,31 +11,20 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from api.cli.setup.terminal import SetupError
+from services.host.files import opened_folder, replace_file
 
 _SERVICE_GROUP = "orchestray"
 
 
 def write_file(path: Path, content: bytes, *, like: Path | None = None, mode: int = 0) -> None:
     """Replace a file. Without ``like``, whose owner and mode it gets, or ``mode``, it is the service's."""
-    path = path.resolve()
-    temporary = path.with_name(f".{path.name}.new")
-    temporary.unlink(missing_ok=True)
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-        if like is not None:
-            found = like.stat()
-            os.fchown(file.fileno(), found.st_uid, found.st_gid)
-            os.fchmod(file.fileno(), stat.S_IMODE(found.st_mode))
-        elif mode:
-            os.fchmod(file.fileno(), mode)
-        elif (group := _service_group()) is not None:
-            os.fchown(file.fileno(), -1, group)
-            os.fchmod(file.fileno(), 0o640)
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    temporary.replace(path)
-    with _opened(path.parent) as folder:
-        os.fsync(folder)
+    owner = None
+    if like is not None:
+        found = like.stat()
+        mode, owner = stat.S_IMODE(found.st_mode), (found.st_uid, found.st_gid)
+    elif not mode and (group := _service_group()) is not None:
+        mode, owner = 0o640, (-1, group)
+    replace_file(path.resolve(), content, mode or 0o600, owner)
 
 
 @contextmanager
@@ -48,7 +37,7 @@ def locked_folder(path: Path) -> Iterator[None]:
             path.chmod(0o750)
     if not os.access(path, os.W_OK):
         raise SetupError(f"{path} is not writable: run this as root, or choose another file with --config")
-    with _opened(path) as folder:
+    with opened_folder(path) as folder:
         try:
             fcntl.flock(folder, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -58,15 +47,6 @@ def locked_folder(path: Path) -> Iterator[None]:
         finally:
             if is_new and not any(path.iterdir()):
                 path.rmdir()
-
-
-@contextmanager
-def _opened(folder: Path) -> Iterator[int]:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
 
 
 def _service_group() -> int | None:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 
 from api.cli.check_report import cluster_reports, survey_all
-from api.cli.setup.administrator import Administrator, addresses_of
+from api.cli.setup.administrator import Administrator
 from api.cli.setup.api_tls import create_certificate, lacks_certificate
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import find_cluster, typed_servers
@@ -23,6 +23,7 @@ from api.cli.setup.reports import Remainder, print_plan, print_steps, print_surv
 from api.cli.setup.terminal import SetupError, confirm, has_terminal, say
 from api.cli.setup.weak_spots import refuse_early_drop
 from services.config import ConfigurationError, settings_for
+from services.host.lookups import addresses_of
 from services.model.escaping import one_line
 from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.topology.merging import has_lossless_settings
@@ -146,7 +147,7 @@ class _Setup:
         installed, self.has_begun = self._installed(proposal), True
         if lacks_certificate(self._config):
             proxies = (network.partition("/")[0] for network in self._options.proxy)
-            create_certificate(self._config, (*proxies, *addresses_of(proposal.found.master.key)))
+            create_certificate(self._config, (*proxies, *addresses_of(proposal.found.master.key.hostname)))
         self._config.save()
         for server in proposal.plan.servers:
             self._folder.save_draft(server, proposal.steps)

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import http.client
 import re
 import socket
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from ipaddress import ip_network
-from typing import Any
 from urllib.parse import quote
 
-from api.cli.own_node import LocalNodeClient
+from api.cli.own_node import ask_own_node
 from api.cli.setup.api_tls import add_tls
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
@@ -25,7 +23,6 @@ from services.planning.setup.proxy_account import LOOPBACK_NETWORKS
 
 _FIRST_ALIAS = "main"
 _NODE_SECONDS = 5.0
-_NO_NODE = (OSError, ValueError, http.client.HTTPException)
 
 
 def add_node(config: ConfigFile, options: Options) -> None:
@@ -47,8 +44,8 @@ def running_node(config: ConfigFile) -> Settings | None:
     """Return the settings with which a node answers. One that has not been restarted still lacks TLS."""
     settings = config.loaded().settings
     for candidate in dict.fromkeys((settings, replace(settings, UseSSL=False))) if config.existed else ():
-        with suppress(*_NO_NODE):
-            _get(candidate, "health/live")
+        with suppress(OSError, ValueError):
+            ask_own_node(candidate, "health/live", _NODE_SECONDS)
             return candidate
     return None
 
@@ -132,11 +129,7 @@ def _alias_at_node(found: FoundCluster, settings: Settings) -> str:
     """An alias that was set by a command is only in the store, and overrides the configuration."""
     key = found.master.key
     try:
-        known = _get(settings, f"api/cluster-info/{quote(str(key), safe='')}")
+        known = ask_own_node(settings, f"api/cluster-info/{quote(str(key), safe='')}", _NODE_SECONDS)
         return "" if known["ClusterAlias"] == known["ClusterName"] else str(known["ClusterAlias"])
-    except (*_NO_NODE, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return ""
-
-
-def _get(settings: Settings, path: str) -> Any:
-    return LocalNodeClient(settings).get(path, _NODE_SECONDS)

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from services.config import Settings, settings_for
+from services.host.host_addresses import HostAddresses
 from services.host.tasks import TaskSet
 from services.integrations.proxies.hostgroups import Hostgroups
 from services.integrations.proxies.proxysql_admin import ProxySQLAdmin
@@ -26,7 +27,6 @@ from services.integrations.proxies.proxysql_settings import (
     configured_proxies,
 )
 from services.integrations.publish.current_masters import CurrentMasters
-from services.integrations.publish.host_addresses import HostAddresses
 from services.model.keys import InstanceKey
 
 _TRANSITION_SECONDS = 2.0

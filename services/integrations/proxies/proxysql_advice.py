@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from services.host.host_addresses import HostAddresses
 from services.integrations.proxies.proxysql_admin import ProxySQLAdmin
-from services.integrations.publish.host_addresses import HostAddresses
 from services.model.addresses import is_loopback
 from services.model.keys import InstanceKey
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from services.host.host_addresses import HostAddresses
 from services.integrations.proxies.hostgroups import (
     OFFLINE_HARD,
     SHUNNED,
@@ -26,7 +27,6 @@ from services.integrations.proxies.hostgroups import (
 from services.integrations.proxies.proxysql_admin import MonitoredHostgroups, ProxySQLAdmin, ProxySQLError
 from services.integrations.proxies.proxysql_advice import configuration_warnings
 from services.integrations.publish.current_masters import CurrentMasters, wait_for_change
-from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.masters import PublishedMaster
 from services.model.keys import InstanceKey
 

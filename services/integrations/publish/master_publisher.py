@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from services.host.host_addresses import HostAddresses
 from services.integrations.publish.current_masters import CurrentMasters, wait_for_change
-from services.integrations.publish.host_addresses import HostAddresses
 from services.integrations.publish.key_values import KeyValueError, KeyValueStore
 from services.integrations.publish.masters import PublishedMaster, key_value_pairs, master_path
 

@@ -1,12 +1,25 @@
-"""Raft protocol messages, log entries and snapshots. The names follow the raft paper."""
+"""Raft protocol messages, log entries and snapshots. The names follow the raft paper.
+
+A message travels as an array of its tag and its fields, so their order is part of the protocol.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Annotated
+
+from msgspec import Meta
+
+from services.model.value import Value
+
+_Seconds = Annotated[float, Meta(ge=0, le=86400)]
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class _Array(Value, frozen=True, array_like=True, forbid_unknown_fields=True):
+    pass
+
+
+class Entry(_Array, frozen=True):
     """A log entry. ``command`` is None in the no-op entry that starts a leader's term."""
 
     index: int
@@ -18,8 +31,7 @@ class Entry:
         return len(self.command or b"") + 32
 
 
-@dataclass(frozen=True, slots=True)
-class Snapshot:
+class Snapshot(_Array, frozen=True):
     """The state after applying entry ``index``. A snapshot replaces all entries up to that index."""
 
     index: int
@@ -30,8 +42,7 @@ class Snapshot:
 EMPTY_SNAPSHOT = Snapshot(0, 0, b"")
 
 
-@dataclass(frozen=True, slots=True)
-class RequestVote:
+class RequestVote(_Array, frozen=True, tag=1):
     """A candidate's request for a vote in ``term``.
 
     ``pre`` marks a pre-vote, which changes no state. ``transfer`` means that the previous term's leader
@@ -45,8 +56,7 @@ class RequestVote:
     transfer: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class RequestVoteReply:
+class RequestVoteReply(_Array, frozen=True, tag=2):
     """The reply to a RequestVote. ``term`` is the voter's term, and ``for_term`` is the requested term."""
 
     term: int
@@ -55,8 +65,7 @@ class RequestVoteReply:
     pre: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AppendEntries:
+class AppendEntries(_Array, frozen=True, tag=3):
     """Carries the entries after ``previous_index`` and the commit index. A heartbeat has no entries."""
 
     term: int
@@ -65,11 +74,10 @@ class AppendEntries:
     previous_term: int
     entries: tuple[Entry, ...]
     commit: int
-    extension: float = 0.0  # requested lease extension, in seconds
+    extension: _Seconds = 0.0  # requested lease extension, in seconds
 
 
-@dataclass(frozen=True, slots=True)
-class InstallSnapshot:
+class InstallSnapshot(_Array, frozen=True, tag=5):
     """Carries a snapshot to a member that needs entries the leader has already compacted."""
 
     term: int
@@ -77,8 +85,7 @@ class InstallSnapshot:
     snapshot: Snapshot
 
 
-@dataclass(frozen=True, slots=True)
-class AppendReply:
+class AppendReply(_Array, frozen=True, tag=4):
     """The reply to the AppendEntries or InstallSnapshot message numbered ``seq``.
 
     If ``accepted`` is true, the member has the leader's log on disk up to ``index``. Otherwise the leader
@@ -90,25 +97,22 @@ class AppendReply:
     accepted: bool
     index: int
     is_voter: bool
-    extension: float = 0.0  # granted lease extension, in seconds
+    extension: _Seconds = 0.0  # granted lease extension, in seconds
 
 
-@dataclass(frozen=True, slots=True)
-class TimeoutNow:
+class TimeoutNow(_Array, frozen=True, tag=6):
     """Tells the leader's chosen successor to start an election immediately."""
 
     term: int
 
 
-@dataclass(frozen=True, slots=True)
-class Inquiry:
+class Inquiry(_Array, frozen=True, tag=7):
     """A learner's request for the state of another member. The ``nonce`` changes with every restart."""
 
     nonce: int
 
 
-@dataclass(frozen=True, slots=True)
-class InquiryReply:
+class InquiryReply(_Array, frozen=True, tag=8):
     """The reply to an Inquiry. ``votes_after`` comes from the sender's `HardState`. If ``leads`` is true, the
     sender is the leader of ``term`` and its log ends at ``last_index``."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
 _ID_SEPARATOR = "<"
 _NO_LIST = (0, 0)
@@ -23,34 +22,6 @@ class AnnouncedStatus:
     has_leader: bool = False
     problem: str = ""
     """The reason why the node is not participating in raft or cannot lead."""
-
-    def to_wire(self) -> dict[str, Any]:
-        return {
-            "members": sorted(self.members),
-            "stamp": self.stamp,
-            "cluster": self.cluster,
-            "version": self.version,
-            "is_learner": self.is_learner,
-            "has_leader": self.has_leader,
-            "problem": self.problem,
-        }
-
-    @classmethod
-    def from_wire(cls, data: Any) -> AnnouncedStatus:
-        """Parse an announcement, ignoring fields of later releases. Raises ValueError or TypeError."""
-        try:
-            term, index = data["stamp"]
-            return cls(
-                members=frozenset(map(str, data["members"])),
-                stamp=(int(term), int(index)),
-                cluster=str(data["cluster"]),
-                version=str(data["version"]),
-                is_learner=bool(data["is_learner"]),
-                has_leader=bool(data["has_leader"]),
-                problem=str(data["problem"]),
-            )
-        except KeyError as error:
-            raise ValueError(f"the status announcement lacks the field {error}") from None
 
 
 def recovered_cluster_id(new: str, former: str) -> str:

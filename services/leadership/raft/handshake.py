@@ -13,8 +13,6 @@ from __future__ import annotations
 
 import ssl
 
-import msgpack
-
 from services.leadership.raft.admission import AnnouncedStatus
 from services.leadership.raft.channel import Channel
 from services.leadership.raft.config import RaftConfig
@@ -28,6 +26,7 @@ from services.leadership.raft.handshake_errors import (
     explain_server_failure,
 )
 from services.leadership.raft.streams import Stream, TcpStream, TlsStream
+from services.leadership.raft.wire import decode_as, encode
 
 _IDENTITY_BYTES_MAX = 4096
 
@@ -87,15 +86,14 @@ async def _start_with_certificate(tcp: TcpStream, context: ssl.SSLContext) -> Tl
 
 
 def _encode_identity(config: RaftConfig, standing: AnnouncedStatus, to: str) -> bytes:
-    return bytes(msgpack.packb([config.node_id, to, standing.to_wire()]))
+    return encode((config.node_id, to, standing))
 
 
 def _decode_identity(identity: bytes, config: RaftConfig) -> tuple[str, AnnouncedStatus]:
     try:
-        member, to, announced = msgpack.unpackb(identity)
-        standing = AnnouncedStatus.from_wire(announced)
+        member, to, standing = decode_as(tuple[str, str, AnnouncedStatus], identity, "id")
         config.address_of(member)
-    except (ValueError, TypeError, AttributeError, msgpack.UnpackException) as error:
+    except (ValueError, PeerError) as error:
         raise PeerError("the peer did not send a valid id") from error
     if to != config.node_id:
         raise PeerError(f"{member} tried to reach {to!r}, but reached {config.node_id}: an address is wrong")

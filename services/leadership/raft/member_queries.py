@@ -12,13 +12,13 @@ import itertools
 import secrets
 from collections.abc import Awaitable, Callable, Iterable
 
-import msgpack
 import structlog
 
 from services.host import round_trips
 from services.host.tasks import TaskSet, cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.raft.errors import PeerError
+from services.leadership.raft.wire import decode_as, encode
 
 QUERY, REPLY = b"\2", b"\3"
 """The frame types for queries and replies. See ``peers`` for the other types."""
@@ -52,7 +52,7 @@ class MemberQueries:
         True, all members have replied, or the timeout expires."""
         number, replies = next(self._numbers), asyncio.Queue[tuple[str, bytes]]()
         self._pending[number] = replies
-        frame = QUERY + bytes(msgpack.packb([number, query]))
+        frame = QUERY + encode((number, query))
         try:
             awaited = {member for member in members if self._send(member, frame)}
             deadline = asyncio.get_running_loop().time() + seconds + round_trips.allowance(2)
@@ -71,12 +71,8 @@ class MemberQueries:
 
     def received(self, sender: str, kind: bytes, data: bytes) -> None:
         """Handle a query or reply frame. Raises PeerError if it is malformed."""
-        try:
-            number, content = msgpack.unpackb(data)
-            is_valid = type(number) is int and type(content) is bytes and len(content) <= _BYTES_MAX
-        except (ValueError, TypeError, msgpack.UnpackException) as error:
-            raise PeerError("received a malformed query or reply") from error
-        if not is_valid:
+        number, content = decode_as(tuple[int, bytes], data, "query or reply")
+        if len(content) > _BYTES_MAX:
             raise PeerError("received a malformed query or reply")
         if kind == QUERY:
             self._handle(sender, number, content)
@@ -94,7 +90,7 @@ class MemberQueries:
         except Exception as error:  # send no reply rather than a guess
             _log.warning("raft: failed to answer a query", member=sender, reason=repr(error))
             return
-        self._send(sender, REPLY + bytes(msgpack.packb([number, reply])))
+        self._send(sender, REPLY + encode((number, reply)))
 
     async def stop(self) -> None:
         await cancel_and_wait(self._answering)

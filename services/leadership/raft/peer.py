@@ -14,11 +14,11 @@ import random
 import socket
 from collections import deque
 
-import msgpack
 import structlog
 
 from services.host import round_trips
 from services.host.clock import boottime
+from services.host.host_addresses import HostAddresses
 from services.host.tasks import cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.consensus.messages import InstallSnapshot, Message
@@ -27,7 +27,6 @@ from services.leadership.raft.credentials import Contexts
 from services.leadership.raft.errors import PeerError, SecretMismatchError
 from services.leadership.raft.handshake import client_handshake
 from services.leadership.raft.listener import HANDSHAKE_SECONDS
-from services.leadership.raft.name_resolver import NameResolver
 from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.streams import TcpStream
 from services.leadership.raft.wire import STANDING, encode
@@ -39,6 +38,7 @@ PART_BYTES = 64 * 1024
 _QUEUE_MAX = 256
 _CONNECT_SECONDS = 1.0
 _WRITE_SECONDS = 2.0
+_ADDRESSES_MAX = 4
 _RECONNECT_SECONDS = (0.05, 1.0)
 _RECENTLY_REACHED_SECONDS = 5.0
 
@@ -56,7 +56,7 @@ class Peer:
         self._own = own
         self._channel: Channel | None = None
         self._announced = own.standing
-        self._names = NameResolver(self.address)
+        self._names = HostAddresses(fresh_seconds=0)
         self._queue: deque[bytes] = deque()
         self._parts: deque[bytes] = deque()
         self._transfer_id = 0
@@ -73,11 +73,8 @@ class Peer:
         return self._channel is not None and self._channel.standing.has_leader
 
     async def connect_once(self) -> None:
-        try:
-            with contextlib.suppress(PeerError, OSError, TimeoutError):
-                (await self._connect()).abort()
-        finally:
-            self._names.end()
+        with contextlib.suppress(PeerError, OSError, TimeoutError):
+            (await self._connect()).abort()
 
     def send(self, message: Message) -> None:
         if not self.connected:
@@ -110,7 +107,7 @@ class Peer:
         standing = self._own.standing
         if self._channel is None or (standing == self._announced and not even_if_unchanged):
             return
-        self.send_frame(STANDING + bytes(msgpack.packb(standing.to_wire())))
+        self.send_frame(STANDING + encode(standing))
         self._announced = standing
 
     def reconnect(self) -> None:
@@ -125,39 +122,43 @@ class Peer:
         count = -(-len(data) // PART_BYTES)
         for number in range(count):
             part = data[number * PART_BYTES : (number + 1) * PART_BYTES]
-            self._parts.append(b"\1" + bytes(msgpack.packb([self._transfer_id, number, count, part])))
+            self._parts.append(b"\1" + encode((self._transfer_id, number, count, part)))
         self._arrived.set()
 
     async def run(self) -> None:
         """Send queued messages, reconnecting as needed, until cancelled."""
         backoff = Backoff(*_RECONNECT_SECONDS)
-        try:
-            await self._own.is_ready.wait()
-            while True:
-                try:
-                    channel = await self._connect()
-                except Exception as error:  # an uncaught error would leave this link down permanently
-                    self._record_failure(error)
-                else:
-                    backoff.reset()
-                    await self._run_connection(channel)
-                await asyncio.sleep(backoff.next() * random.uniform(0.8, 1.2))  # noqa: S311  (only jitter)
-        finally:
-            self._names.end()
+        await self._own.is_ready.wait()
+        while True:
+            try:
+                channel = await self._connect()
+            except Exception as error:  # an uncaught error would leave this link down permanently
+                self._record_failure(error)
+            else:
+                backoff.reset()
+                await self._run_connection(channel)
+            await asyncio.sleep(backoff.next() * random.uniform(0.8, 1.2))  # noqa: S311  (only jitter)
 
     async def _connect(self) -> Channel:
-        """Try each of the peer's addresses, and return the first connection that authenticates."""
+        """Try each of the peer's addresses, and return the first connection that authenticates.
+
+        The last known addresses are safe to use while the name does not resolve, since the peer must do that.
+        """
+        await self._names.look_up(host := self.address.host)
+        addresses, name_error = self._names.known(host), self._names.errors.get(host, "")
+        if not addresses:
+            raise PeerError(name_error)
         failures: list[Exception] = []
-        for address in await self._names.addresses():
+        for address in addresses[:_ADDRESSES_MAX]:
             try:
                 return await self._connect_with_any_secret(address)
             except (TimeoutError, PeerError, OSError) as error:
                 failures.append(error)
         # A failed handshake is more informative than an unreachable address.
         failure = next((error for error in failures if isinstance(error, PeerError)), failures[-1])
-        if self._names.error:
+        if name_error:
             kind = SecretMismatchError if isinstance(failure, SecretMismatchError) else PeerError
-            raise kind(f"{self._names.error}; at its last known address: {_error_text(failure)}")
+            raise kind(f"{name_error}; at its last known address: {_error_text(failure)}")
         raise failure
 
     async def _connect_with_any_secret(self, address: str) -> Channel:

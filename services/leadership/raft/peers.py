@@ -8,8 +8,6 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 
-import msgpack
-
 from services.host.tasks import cancel_and_wait
 from services.leadership.consensus.learners import may_handle
 from services.leadership.consensus.messages import Message
@@ -21,7 +19,7 @@ from services.leadership.raft.listener import Listener
 from services.leadership.raft.member_queries import QUERY, REPLY, MemberQueries, QueryHandler, refuse_queries
 from services.leadership.raft.own_end import LocalEndpoint
 from services.leadership.raft.peer import PART_BYTES, Peer
-from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode
+from services.leadership.raft.wire import SNAPSHOT_BYTES_MAX, STANDING, decode, decode_as
 
 _LINGER_SECONDS = 1.0
 """The minimum time that a removed member stays connected, so that it receives the reply to its request."""
@@ -154,7 +152,7 @@ class Peers:
             if kind in (QUERY, REPLY):
                 self.queries.received(channel.member, kind, data)
             elif kind == STANDING:
-                channel.standing = _decode_status(data)
+                channel.standing = decode_as(AnnouncedStatus, data, "status announcement")
             elif kind not in (b"\0", b"\1"):
                 raise PeerError(f"received a frame of unknown type {kind!r}")
             elif (whole := data if kind == b"\0" else _reassemble(parts, data)) is not None:
@@ -166,20 +164,10 @@ class Peers:
             self._receive(channel.member, message)
 
 
-def _decode_status(data: bytes) -> AnnouncedStatus:
-    try:
-        return AnnouncedStatus.from_wire(msgpack.unpackb(data))
-    except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise PeerError("received a malformed status announcement") from error
-
-
 def _reassemble(parts: _PartialMessage, data: bytes) -> bytes | None:
     """Add a part, and return the message once it is complete. Parts must arrive in order, or restart at 0."""
-    try:
-        transfer_id, number, count, part = msgpack.unpackb(data)
-        fits = 0 <= number < count and count * PART_BYTES <= 2 * SNAPSHOT_BYTES_MAX
-    except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise PeerError("received a malformed message part") from error
+    transfer_id, number, count, part = decode_as(tuple[int, int, int, bytes], data, "message part")
+    fits = 0 <= number < count and count * PART_BYTES <= 2 * SNAPSHOT_BYTES_MAX
     if number == 0:
         parts.transfer_id, parts.data, parts.next = transfer_id, bytearray(), 0
     if not fits or parts.data is None or transfer_id != parts.transfer_id or number != parts.next:

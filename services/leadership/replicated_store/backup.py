@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from sqlalchemy import Connection, delete, select, update
 
+from services.host.files import replace_file
 from services.host.times import utc_now
 from services.leadership.replicated_store.snapshot import dump, pack, replace_all, unpack
 from services.store.lease import NAME, read
@@ -93,15 +93,9 @@ def write_backup(backup: Backup, file: Path) -> str:
     body = pack({**backup.state, "backup": facts})
     checksum = hashlib.sha256(body).hexdigest()
     header = {"kind": _KIND, "version": VERSION, "schema": SCHEMA_VERSION, "sha256": checksum}
-    partial = file.with_name(f".{file.name}.{os.getpid()}")
     try:
-        with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as output:
-            output.write(json.dumps(header).encode() + b"\n" + body)
-            output.flush()
-            os.fsync(output.fileno())
-        partial.replace(file)
+        replace_file(file, json.dumps(header).encode() + b"\n" + body)
     except OSError as error:
-        partial.unlink(missing_ok=True)
         raise BackupError(f"{file} cannot be written: {error.strerror}") from None
     return checksum
 

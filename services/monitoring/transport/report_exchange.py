@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from itertools import count, starmap
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from services.model.instance import Observation
@@ -28,7 +29,6 @@ from services.model.poll_reports import (
 )
 from services.model.progress import Progress, has_gone_back, progress_of
 from services.model.value import Value
-from services.monitoring.transport.compact_lists import CompactLists
 
 Sent = tuple[InstanceKey, Report]
 
@@ -40,7 +40,8 @@ _MINOR_PER_MAJOR = 3
 """Each report of a change displaces this many routine ones, so that the next changes need not wait long."""
 _OVERTAKEN_MAX = 2**32
 """A report whose number is lower than the last one by less than this is from the same sender, and older."""
-_DELTAS = CompactLists(list[DeltaReport])
+_DELTAS = msgpack.Decoder(list[DeltaReport])
+"""MessagePack is many times faster than pickle for long lists of plain values."""
 
 
 class _Poll(Value, frozen=True, gc=False):
@@ -80,7 +81,7 @@ def encode_reports(reports: Collection[Sent]) -> bytes:
     full = [sent for sent in reports if isinstance(sent[1], FullReport)]
     names = [(key.hostname, key.port) for key, report in reports if isinstance(report, DeltaReport)]
     deltas = [report for _, report in reports if isinstance(report, DeltaReport)]
-    return pickle.dumps((full, names, _DELTAS.encode(deltas)), protocol=5)
+    return pickle.dumps((full, names, msgpack.encode(deltas)), protocol=5)
 
 
 def decode_reports(sent: bytes) -> list[Sent]:

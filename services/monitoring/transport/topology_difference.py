@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import starmap
 from operator import attrgetter
 
-from msgspec import structs
+from msgspec import msgpack, structs
 
 from services.model.cluster import Cluster
 from services.model.instance import Instance
@@ -16,7 +16,6 @@ from services.model.keys import InstanceKey, shared_key
 from services.model.progress import Progress, progress_fields, progress_of
 from services.model.topology.snapshot import Topology, TopologyChanges
 from services.model.value import Value
-from services.monitoring.transport.compact_lists import CompactLists
 
 
 class _Routine(Value, frozen=True, array_like=True, gc=False):
@@ -36,7 +35,7 @@ class _Routine(Value, frozen=True, array_like=True, gc=False):
 
 
 _routine_values = attrgetter(*_Routine.__struct_fields__[1:])
-_ROUTINE = CompactLists(list[_Routine])
+_ROUTINE = msgpack.Decoder(list[_Routine])
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +52,7 @@ class TopologyDifference:
     """The names of removed clusters."""
     polled: list[tuple[str, int]]
     """The host and port of each instance that has changed only as ``routine`` says."""
-    routine: bytes | list[_Routine]
+    routine: bytes
 
     @property
     def keys(self) -> list[InstanceKey]:
@@ -101,7 +100,7 @@ def difference(
         tuple(clusters),
         tuple(ended),
         polled,
-        _ROUTINE.encode(routine),
+        msgpack.encode(routine),
     )
 
 

@@ -31,6 +31,7 @@ from services.mysql.protocol.reserved_connection import is_reserved
 from services.mysql.protocol.session_state import USER_QUERIES
 
 _LAG = "replication_lag_seconds"
+_LAG_MAX = 2**63 - 1  # reports carry 64-bit integers
 _CLASSES_SECONDS = 10.0
 _PAUSE_MAX_SECONDS = 60.0
 _TEXT_CHARS_MAX = 128
@@ -70,7 +71,7 @@ def _parse_text(value: Any) -> str:
 
 
 def _parse_lag(value: Any) -> int | None:
-    return None if value is None else max(0, int(float(value)))
+    return None if value is None else min(max(0, int(float(value))), _LAG_MAX)
 
 
 def _parse_promotion_rule(value: Any) -> str:

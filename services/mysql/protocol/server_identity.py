@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import structlog
 
-from services.host.lookups import Lookups
+from services.host.lookups import Lookups, addresses_of
 from services.host.timeouts import wait_for
 from services.model.addresses import is_loopback
 from services.model.instance import Instance
@@ -50,9 +50,7 @@ def _resolve_canonical_name(host: str) -> str | None:
 
 
 def _resolve_address(host: str) -> str | None:
-    records = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    by_family = {family: str(address[0]) for family, _, _, _, address in reversed(records)}
-    return by_family.get(socket.AF_INET) or by_family.get(socket.AF_INET6)
+    return min(addresses_of(host), key=lambda address: ":" in address, default=None)
 
 
 async def is_same_server(

@@ -197,7 +197,6 @@ def _read_strings(packet: bytes, count: int) -> list[str | None]:
     """Decode the first ``count`` length-encoded strings in a packet."""
     texts: list[str | None] = []
     at, size = 0, len(packet)
-    decoded = packet.decode("latin-1")  # most values are ASCII, and slicing one string is twice as fast
     for _ in range(count):
         length = packet[at]
         at += 1
@@ -209,8 +208,7 @@ def _read_strings(packet: bytes, count: int) -> list[str | None]:
         end = at + length
         if end > size:
             raise MalformedError("a string is longer than its packet")
-        text = decoded[at:end]
-        texts.append(text if text.isascii() else str(packet[at:end], "utf-8", "replace"))
+        texts.append(packet[at:end].decode("utf-8", "replace"))
         at = end
     return texts
 

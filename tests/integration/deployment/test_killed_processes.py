@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from services.sandbox.processes import Process
+from services.host.processes import Process
 from tests.integration.conftest import MakeNode
 from tests.integration.deployment.leftovers import assert_nothing_left
 from tests.support.nodes.node import Node

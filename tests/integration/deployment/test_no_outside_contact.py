@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from tests.support.hosts.namespaces import namespace_pair, why_no_namespaces
-from tests.support.nodes import oldest_ray
 from tests.support.nodes.node import Node
 from tests.support.nodes.ray_cluster import ray_cluster
 from tests.support.paths import ROOT
@@ -50,17 +49,15 @@ def _run_node(start: str, folder: Path) -> None:
 
 
 @pytest.mark.long
-# Without the fast start, the raylet starts after the dashboard, and a driver waits only 30 s for it.
-@pytest.mark.parametrize("start", ["serve", "systemd", pytest.param("oldest-ray", marks=pytest.mark.alone)])
+@pytest.mark.parametrize("start", ["serve", "systemd"])
 def test_a_node_with_a_dashboard_contacts_only_loopback(start: str, tmp_path: Path) -> None:
     if reason := why_no_namespaces() or ("" if shutil.which("strace") else "strace is not installed"):
         pytest.skip(reason)
     trace = tmp_path / "trace"
     strace = ["strace", "-f", "--seccomp-bpf", "-yy", "-e", "trace=connect,sendto", "-s0", "-o", str(trace)]
-    environment = oldest_ray.environment() if start == "oldest-ray" else None
     with namespace_pair() as (host, _):
         command = [*host.command_prefix, *strace, sys.executable, "-m", __name__, start, str(tmp_path)]
-        subprocess.run(command, check=True, timeout=170, cwd=ROOT, env=environment)
+        subprocess.run(command, check=True, timeout=170, cwd=ROOT)
 
     contacted = set(_DESTINATION.findall(trace.read_text()))
     assert contacted, "the trace shows Ray's own connections"

@@ -17,9 +17,9 @@ from dataclasses import dataclass
 
 import pytest
 
+from services.host.processes import Process
 from services.host.tls_files import client_context
 from services.sandbox.binaries import Mysqld
-from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.hosts.certificates import Authority
 from tests.support.hosts.promises import Promise

@@ -49,21 +49,14 @@ def test_the_sandbox_fails_over(make_node: MakeNode) -> None:
     check_speed(time.monotonic() - began, GONE_SECONDS)
 
 
-@pytest.mark.parametrize(
-    ("lack", "is_plain"),
-    [
-        ("del os.pidfd_open, signal.pidfd_send_signal", False),
-        ("if 'actors.processes.head' in sys.orig_argv: sys.modules['ray._private.parameter'] = None", True),
-    ],
-    ids=["pidfd", "private module of Ray"],
-)
-def test_failover_works_without_pidfd_or_a_private_module_of_ray(
-    make_node: MakeNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lack: str, is_plain: bool
+def test_failover_works_without_pidfd(
+    make_node: MakeNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "sitecustomize.py").write_text(f"import os, signal, sys\n{lack}\n")
+    (tmp_path / "sitecustomize.py").write_text(
+        "import os, signal\ndel os.pidfd_open, signal.pidfd_send_signal\n"
+    )
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     node = make_node(None, "--sandbox", "--replicas", "2").start()
-    assert ("using a plain `ray start`" in node.log_text) == is_plain
     pid = int(node.wait_for_log(r"kill the master:  kill -9 (\d+)\n")[1])
     wait_until(lambda: sum(instance["IsLastCheckValid"] for instance in node.instances().values()) == 3, 60)
     os.kill(pid, signal.SIGKILL)

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from services.host.processes import Process
 from services.sandbox.binaries import Mysqld
-from services.sandbox.processes import Process
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import TopologySpec
 from tests.support.folders import short_directory

@@ -14,8 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from services.host.processes import Process
 from services.sandbox.binaries import Mysqld
-from services.sandbox.processes import Process, spawn
+from services.sandbox.processes import spawn
 from services.sandbox.serve import start_for_serve
 from services.sandbox.topology import TopologySpec
 from tests.support.folders import short_directory

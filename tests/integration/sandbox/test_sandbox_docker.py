@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from services.host.processes import Process
 from services.sandbox.binaries import Mysqld
 from services.sandbox.containers import connect_docker, find_in_image
 from services.sandbox.errors import BinaryNotFoundError, ServerFailedError
-from services.sandbox.processes import Process
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory
 from tests.support.hosts.docker_engine import engine, import_mysql_image

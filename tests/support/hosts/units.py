@@ -17,7 +17,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from services.sandbox.processes import Process, spawn
+from services.host.processes import Process
+from services.sandbox.processes import spawn
 from tests.support.nodes.node import ProcessTracker
 from tests.support.waiting import wait_until
 

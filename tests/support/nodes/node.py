@@ -25,10 +25,11 @@ from pathlib import Path
 from typing import Any
 
 from services.host.ports import free_port
+from services.host.processes import Process
 from services.model.keys import InstanceKey
 from services.sandbox.accounts import Account
 from services.sandbox.binaries import Mysqld
-from services.sandbox.processes import Process, spawn
+from services.sandbox.processes import spawn
 from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.support.folders import short_directory

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from api.cli.certificates import write_certificates
 from services.host.ports import free_port
-from services.sandbox.processes import Process
+from services.host.processes import Process
 from tests.support.folders import short_directory
 from tests.support.hosts.units import UNITS, SupervisedUnit, Unit, environment_of
 from tests.support.nodes.node import Node

@@ -28,7 +28,7 @@ from tests.support.nodes.ray_in_process import RayInProcess
 class _Head:
     """Takes the place of `RayHead`."""
 
-    fast_start_error = dashboard_url = ""
+    dashboard_url = ""
 
     def __init__(self, directory: Path, **_options: Any) -> None:
         self._loop = asyncio.new_event_loop()
@@ -43,9 +43,6 @@ class _Head:
             return 0, asyncio.run_coroutine_threadsafe(_run(command, words), self._loop).result()
         except (ConfigurationError, NodeError, node.NodeNotReadyError) as error:
             return 1, str(error)
-
-    def guard_warnings(self) -> set[str]:
-        return set()
 
     def exit_code(self) -> None:
         return None

@@ -1,39 +1,25 @@
-"""A private interface of Ray or PyMySQL that has changed is reported."""
+"""The private interfaces of Ray and PyMySQL. An assignment would hide that one of them is gone."""
 
 import pymysql
 import pytest
 from ray._private import services
 from ray._private.parameter import RayParams
+from ray.dashboard.modules.usage_stats.usage_stats_head import UsageStatsHead
 
-from actors import ray_start, ray_versions
-from actors.processes.dashboard import UNGUARDED
-from actors.processes.launch import WORKER_VARIABLE
 from services.config import ConfigurationError
 from services.node.startup_checks import refuse_changed_driver
 
 
-@pytest.fixture(autouse=True)
-def _restore_what_the_hook_changes(monkeypatch):
-    for name in ("start_ray_process", "start_api_server", "node_ip_address_from_perspective"):
-        monkeypatch.setattr(services, name, getattr(services, name))
-    for name in (WORKER_VARIABLE, "RAY_GRAFANA_HOST"):
-        monkeypatch.setenv(name, "")
-
-
 @pytest.mark.parametrize(
-    ("name", "message"),
-    [("start_api_server", ray_versions.CHANGED), ("node_ip_address_from_perspective", UNGUARDED)],
+    "name", ["start_ray_process", "start_api_server", "node_ip_address_from_perspective"]
 )
-def test_a_missing_function_of_ray_is_reported(name, message, monkeypatch, capsys):
-    monkeypatch.delattr(services, name)
-    ray_start.lighten(RayParams(node_ip_address="127.0.0.1"), head=True)
-    assert message in capsys.readouterr().err
+def test_ray_has_the_functions_that_the_start_replaces(name):
+    assert callable(getattr(services, name))
 
 
-def test_an_unknown_version_of_ray_is_reported(monkeypatch, capsys):
-    monkeypatch.setattr(ray_versions, "version", lambda _: "2.99.0")
-    ray_start.lighten(RayParams(), head=True)
-    assert "Ray 2.99.0 is not supported by the fast start" in capsys.readouterr().err
+def test_ray_has_the_parameters_and_the_usage_reporter_that_the_start_replaces():
+    assert {"ray_client_server_port", "worker_path"} <= vars(RayParams()).keys()
+    assert "run" in vars(UsageStatsHead)
 
 
 @pytest.mark.parametrize("name", ["_read_packet", "connect"])

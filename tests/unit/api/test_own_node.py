@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from api.cli.own_node import LocalNodeClient
+from api.cli.own_node import ask_own_node
 from services.config.loading import from_mapping
 
 _EVENT = {"Seq": 7, "At": "2026-11-22T20:46:24Z", "Kind": "leader", "Message": "leads with term 1"}
@@ -49,7 +49,7 @@ def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch
         "x",
     ).settings
     try:
-        events = LocalNodeClient(settings).get("api/events?since=0", 20)
+        events = ask_own_node(settings, "api/events?since=0", 20)
     finally:
         for server in (node, proxy):
             server.shutdown()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 
-import msgpack
 import pytest
+from msgspec import msgpack
 
 from services.leadership.raft.errors import PeerError
 from services.leadership.raft.member_queries import QUERY, REPLY, MemberQueries
@@ -95,7 +95,7 @@ async def test_unsolicited_and_duplicate_replies_are_ignored() -> None:
     await asyncio.sleep(0)
     (number,) = members.queries["a"]._pending
     for at in (number + 1, number, number):
-        members.queries["a"].received("b", REPLY, msgpack.packb([at, b"forged"]))
+        members.queries["a"].received("b", REPLY, msgpack.encode([at, b"forged"]))
     await query
     assert sorted(members.heard) == [("b", b"forged"), ("c", b"c to what?")]
 
@@ -103,15 +103,15 @@ async def test_unsolicited_and_duplicate_replies_are_ignored() -> None:
 async def test_queries_beyond_the_concurrency_limit_are_dropped() -> None:
     members = Members(b=0.2)
     for number in range(40):
-        members.queries["b"].received("a", QUERY, msgpack.packb([number, b"?"]))
+        members.queries["b"].received("a", QUERY, msgpack.encode([number, b"?"]))
     assert len(members.queries["b"]._answering) == 16
     await members.queries["b"].stop()
 
 
 @pytest.mark.parametrize(
     "data",
-    [b"", b"\xc1", msgpack.packb(1), msgpack.packb(["x", b""]), msgpack.packb([1, "text"]),
-     msgpack.packb([1, b"x" * 20_000])],
+    [b"", b"\xc1", msgpack.encode(1), msgpack.encode(["x", b""]), msgpack.encode([1, "text"]),
+     msgpack.encode([1, b"x" * 20_000])],
 )  # fmt: skip
 async def test_a_malformed_frame_is_refused(data: bytes) -> None:
     members = Members()

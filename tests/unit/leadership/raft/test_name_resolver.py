@@ -11,16 +11,14 @@ from typing import Any
 
 import pytest
 
+from services.host import host_addresses
+from services.host.host_addresses import HostAddresses
 from services.host.ports import free_port
-from services.leadership.raft import name_resolver
 from services.leadership.raft.config import Address, RaftConfig
-from services.leadership.raft.errors import PeerError
-from services.leadership.raft.name_resolver import NameResolver
 from tests.support.waiting import wait_until_async
 from tests.unit.leadership.raft.helpers import make_peers
 
 SECRET = "a secret of the test, long enough"
-PORT = 10008
 
 
 class FakeNameServer:
@@ -45,25 +43,32 @@ class FakeNameServer:
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeNameServer]:
     server = FakeNameServer()
-    monkeypatch.setattr(name_resolver, "_ANSWER_SECONDS", 0.05)
-    monkeypatch.setattr(name_resolver.socket, "getaddrinfo", server.getaddrinfo)
+    monkeypatch.setattr(host_addresses, "_LOOKUP_SECONDS", 0.05)
+    monkeypatch.setattr(socket, "getaddrinfo", server.getaddrinfo)
     yield server
     server.unblocked.set()
 
 
 async def test_a_hung_lookup_is_not_repeated_and_does_not_block_other_lookups(names: FakeNameServer) -> None:
     names.answers["well"] = ["127.0.0.1"]
-    hanging = [NameResolver(Address(f"hangs{number}", PORT)) for number in range(8)]
+    hanging = {f"hangs{number}": HostAddresses(fresh_seconds=0) for number in range(8)}
     for _ in range(3):
-        for resolver in hanging:
-            with pytest.raises(PeerError, match="not resolved in time"):
-                await resolver.addresses()
-    assert sorted(names.lookups) == sorted(f"hangs{number}" for number in range(8))
-    healthy = NameResolver(Address("well", PORT))
-    assert await healthy.addresses() == ("127.0.0.1",)
+        for host, resolver in hanging.items():
+            await resolver.look_up(host)
+            assert not resolver.known(host) and "not resolved in time" in resolver.errors[host]
+    await wait_until_async(lambda: sorted(names.lookups) == sorted(hanging))
+    await look_up_until(HostAddresses(), "well", ("127.0.0.1",), "")
     assert await asyncio.wait_for(asyncio.to_thread(lambda: "at once"), 5) == "at once"
-    for resolver in (*hanging, healthy):
-        resolver.end()
+
+
+async def look_up_until(resolver: HostAddresses, host: str, addresses: tuple[str, ...], error: str) -> None:
+    async with asyncio.timeout(20):
+        while True:
+            await resolver.look_up(host)
+            found = resolver.errors.get(host, "")
+            if resolver.known(host) == addresses and (error in found if error else not found):
+                return
+            await asyncio.sleep(0.01)
 
 
 @pytest.mark.parametrize("fails", [None, socket.gaierror(socket.EAI_NONAME, "no such name")])
@@ -71,29 +76,22 @@ async def test_the_last_known_address_is_used_if_a_lookup_hangs_or_fails(
     names: FakeNameServer, fails: OSError | None
 ) -> None:
     names.answers["member"] = ["192.0.2.1"]
-    member = NameResolver(Address("member", PORT))
-    assert (await member.addresses(), member.error) == (("192.0.2.1",), "")
+    member = HostAddresses(fresh_seconds=0)
+    await look_up_until(member, "member", ("192.0.2.1",), "")
     del names.answers["member"]
     if fails is not None:
         names.answers["member"] = fails
-    assert await member.addresses() == ("192.0.2.1",)
-    assert "'member'" in member.error
+    await look_up_until(member, "member", ("192.0.2.1",), "no such name" if fails else "not resolved in time")
     names.answers["member"] = ["192.0.2.2"]
     names.unblocked.set()
-    await wait_until_async(lambda: member._pending is None or member._pending.done())
-    await member.addresses()  # the answer to the earlier query
-    assert (await member.addresses(), member.error) == (("192.0.2.2",), "")
-    member.end()
+    await look_up_until(member, "member", ("192.0.2.2",), "")
 
 
 async def test_an_invalid_host_name_is_reported(
     names: FakeNameServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.undo()
-    member = NameResolver(Address("a..b", PORT))
-    with pytest.raises(PeerError, match=r"'a\.\.b' is not a valid host name"):
-        await member.addresses()
-    member.end()
+    await look_up_until(HostAddresses(), "a..b", (), "'a..b' is not a valid host name")
 
 
 async def test_a_member_is_found_at_its_second_address_and_again_without_a_name_server(

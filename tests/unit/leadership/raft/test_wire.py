@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import msgpack
 import pytest
+from msgspec import msgpack
 
 from services.leadership.consensus.messages import (
     AppendEntries,
@@ -65,4 +65,4 @@ def test_a_message_survives_a_round_trip(message: Message) -> None:
 )
 def test_a_malformed_message_is_refused(value: object) -> None:
     with pytest.raises(PeerError, match="malformed"):
-        decode(value if isinstance(value, bytes) else msgpack.packb(value))
+        decode(value if isinstance(value, bytes) else msgpack.encode(value))
