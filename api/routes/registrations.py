@@ -19,6 +19,7 @@ from api.wire.json_types import CandidateDatabaseInstance, HostAttributes, Key, 
 from api.wire.registrations import attribute_to_wire, candidate_to_wire, maintenance_to_wire
 from services.host.times import utc_now
 from services.model.advice import Command
+from services.model.downtime_kinds import DowntimeKind
 from services.model.keys import InstanceKey
 from services.monitoring.current_registrations import detected_rules
 from services.mysql.protocol.server_identity import why_not_same_server
@@ -44,6 +45,8 @@ here = change_router(here=True, audits=False)
 _OWNER = {"owner": Parameter("defaults to the caller"), "reason": Parameter("reason for the change")}
 """Unlike path segments, these query parameters may contain /, # and ?."""
 _DOWNTIME = {**_OWNER, "duration": Parameter("such as 30m, 2h or 1d; defaults to ten minutes")}
+_STAGE = Parameter("set by `rolling-restart`: `restart`, or `stop` while no commit may wait for the server")
+_STAGES = {"": DowntimeKind.OPERATOR, "restart": DowntimeKind.RESTART, "stop": DowntimeKind.STOP}
 _PROMOTION_RULES = ("prefer", "neutral", "prefer_not", "must_not")
 
 
@@ -61,14 +64,18 @@ def _argument(call: Call, name: str) -> str:
     "begin-downtime/:host/:port/:owner/:reason",
     "begin-downtime/:host/:port/:owner/:reason/:duration",
     reply=Enveloped(Key),
-    query=_DOWNTIME,
+    query={**_DOWNTIME, "stage": _STAGE},
 )
 async def begin_downtime(call: ToCall, host: str, port: str) -> Response:
     """Downtime an instance, which temporarily excludes it from problem reports and recoveries."""
     key, owner, reason, duration = call.key(host, port), *(_argument(call, name) for name in _DOWNTIME)
     seconds = parse_duration_seconds(duration) if duration else 0
+    if (kind := _STAGES.get(call.query("stage"))) is None:
+        raise BadRequestError("stage must be restart or stop, or be left out")
     await call.node.register(
-        BeginDowntime(key=key, owner=owner or call.owner, reason=reason, seconds=seconds, by=call.by)
+        BeginDowntime(
+            key=key, owner=owner or call.owner, reason=reason, seconds=seconds, kind=kind, by=call.by
+        )
     )
     return call.ok(f"Downtime begun: {key}", key_to_wire(key))
 

@@ -14,7 +14,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Member, Role, WriteState
 from services.model.request_errors import UnknownInstanceError
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Cluster, Topology
 
 
@@ -45,7 +44,7 @@ def is_newcomer(servers: Sequence[Instance]) -> bool:
         return False
     (server,) = servers
     is_unused = not server.executed and server.cluster_record.writes is not WriteState.WRITABLE
-    return server.downtime_reason == REBUILDING or (server.read_only and is_unused and not server.in_group)
+    return server.is_being_rebuilt or (server.read_only and is_unused and not server.in_group)
 
 
 def families_of(topology: Topology) -> tuple[Family, ...]:
@@ -70,7 +69,7 @@ def families_of(topology: Topology) -> tuple[Family, ...]:
 
 def _claimed_trees(cluster: Cluster, topology: Topology) -> Iterator[Cluster]:
     master = topology.instances.get(cluster.master_key)
-    if master is None or master.downtime_reason == REBUILDING:
+    if master is None or master.is_being_rebuilt:
         return
     for member in master.cluster_record.members:
         tree = topology.cluster_of(member.key)
@@ -81,7 +80,7 @@ def _claimed_trees(cluster: Cluster, topology: Topology) -> Iterator[Cluster]:
 
 
 def _still_belongs(root: Instance, member: Member, master: Instance, is_alone: bool) -> bool:
-    if root.downtime_reason == REBUILDING:
+    if root.is_being_rebuilt:
         return is_alone
     if member.role is Role.GROUP_MEMBER or root.in_group or root.external_channels:
         return False

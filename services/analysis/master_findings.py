@@ -27,7 +27,6 @@ from services.model.durability_policy import UNMANAGED, is_master_in_service, is
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.rejoin_state import rejoin_advice, unfinished_rebuild_advice
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Cluster, Topology
 from services.planning.compatibility import why_settings_incompatible
@@ -119,7 +118,7 @@ def detached_findings(
     for tree in family.detached:
         for server in topology.instances_of(tree):
             found = None
-            if server.downtime_reason == REBUILDING:
+            if server.is_being_rebuilt:
                 found = _unfinished_rebuild_finding(server, master, topology)
             elif server.key == tree.master_key:
                 found = _root_finding(server, master, topology, policy, is_old_master=tree.is_fragment)
@@ -155,7 +154,7 @@ def _root_finding(
     if is_old_master:
         text = deposed_master_advice(server, master, topology, policy)
         return finding_of(_Code.DEPOSED_MASTER, key, text, label="old master, does not replicate")
-    if server.downtime_reason == LOST_IN_RECOVERY and server.master_key.is_detached:
+    if server.is_lost_in_recovery and server.master_key.is_detached:
         text = rejoin_or_rebuild(server, master, topology).after(describe_lost(server))
         return finding_of(_Code.LOST_REPLICA, key, text, label="left behind, and detached")
     return detached_member_finding(server, master, topology)
@@ -165,7 +164,7 @@ def deposed_master_advice(
     instance: Instance, master: Instance, topology: Topology, policy: AnalysisPolicy
 ) -> Advice:
     is_in_doubt = master.read_only and (not is_master_in_service(master) or describe_data_loss(master, ()))
-    if (is_in_doubt or was_never_polled(master)) and instance.downtime_reason != REBUILDING:
+    if (is_in_doubt or was_never_polled(master)) and not instance.is_being_rebuilt:
         return Advice(f"{instance.key} is deposed", "it can rejoin once its cluster has a writable master")
     mismatch = why_settings_incompatible(instance, master, policy.replication)
     return rejoin_advice(instance, master, mismatch, rebuild_prerequisite(instance, master, topology))

@@ -8,7 +8,7 @@ from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, Recovery
 from services.model.records.registrations import RecoveriesDisabled
-from services.model.topology.tree import LOST_IN_RECOVERY, Cluster
+from services.model.topology.tree import Cluster
 
 DISABLED = Advice(
     "recoveries are globally disabled",
@@ -62,7 +62,7 @@ def downtimed(finding: ReplicationAnalysis, failed: Instance | None, cluster: Cl
             kind=AdviceKind.DOWNTIME,
         )
     is_master = cluster.id and cluster.master_key == key and not cluster.is_fragment
-    if failed.downtime_reason == LOST_IN_RECOVERY and is_master:
+    if failed.is_lost_in_recovery and is_master:
         return None
     until = f" until {failed.downtime_end_timestamp}" if failed.downtime_end_timestamp else ""
     by = f" by {failed.downtime_owner}" if failed.downtime_owner else ""

@@ -12,16 +12,15 @@ from services.model.durability_policy import is_pending_writable
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import Role, WriteState
 from services.model.rejoin_state import is_refused_by_source
-from services.model.topology.aliases import REBUILDING
-from services.model.topology.tree import LOST_IN_RECOVERY, Topology
+from services.model.topology.tree import Topology
 
 
 def outage_advice(facts: Facts, topology: Topology) -> Advice:
     """Advise on a master whose finding is not actionable. It is empty if it may still be accepting writes."""
     master = facts.instance
-    if master.is_downtimed and master.downtime_reason == REBUILDING:
+    if master.is_being_rebuilt:
         return NO_ADVICE  # its data is incomplete
-    is_lost = master.is_downtimed and master.downtime_reason == LOST_IN_RECOVERY
+    is_lost = master.is_lost_in_recovery
     is_promoted = master.cluster_record.writes is WriteState.WRITABLE  # its downtime has not ended yet
     is_lost = is_lost and not is_promoted and not is_upstream_of_recorded_master(master, topology)
     if facts.is_valid and facts.is_read_only_master and not is_lost and not master.master_key.is_detached:
@@ -121,9 +120,7 @@ def unfinished_promotion_warning(server: Instance, topology: Topology) -> Advice
     if old is None or server.receiver_state is not ThreadState.STOPPED or old.is_replica:
         return NO_ADVICE
     member = record.member(old.key)
-    is_replaced = old.downtime_reason == LOST_IN_RECOVERY or (
-        member is not None and member.role is Role.MASTER
-    )
+    is_replaced = old.is_lost_in_recovery or (member is not None and member.role is Role.MASTER)
     if not is_replaced or (old.is_last_check_valid and not old.read_only):
         return NO_ADVICE
     return Advice(

@@ -12,7 +12,6 @@ from services.analysis.policy import AnalysisPolicy
 from services.analysis.report import ReplicationAnalysis
 from services.model.advice import joined
 from services.model.instance import Instance
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Topology
 from services.planning.rejoin.rejoin import stranded_replicas
 
@@ -39,7 +38,7 @@ def with_policy_state(finding: Finding, family: Family, topology: Topology, *, m
     if finding.code not in (AnalysisCode.DEPOSED_MASTER, AnalysisCode.LOST_REPLICA):
         return finding
     server, master = topology.instances[finding.server], topology.instances.get(family.cluster.master_key)
-    if not server.is_last_check_valid or server.downtime_reason == REBUILDING:
+    if not server.is_last_check_valid or server.is_being_rebuilt:
         return finding
     if server.declined_repair:
         return replace(

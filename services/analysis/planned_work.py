@@ -11,7 +11,6 @@ from services.analysis.finding import Finding
 from services.model.advice import joined
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 
 _Code = AnalysisCode
 _NEVER_PLANNED = frozenset(
@@ -131,7 +130,7 @@ def _is_being_rebuilt(
 ) -> bool:
     """A running rebuild fences a copy that has started writable, and fails if it has taken writes."""
     return finding.server in subjects and any(
-        server.key == finding.server and server.downtime_reason == REBUILDING for server in servers
+        server.key == finding.server and server.is_being_rebuilt for server in servers
     )
 
 
@@ -143,7 +142,7 @@ def _written_replicas(findings: Sequence[Finding]) -> set[InstanceKey]:
 
 def _is_in_downtime(server: Instance) -> bool:
     """Return whether an operator began the downtime. That of a rebuild remains after the rebuild fails."""
-    return server.is_downtimed and server.downtime_reason not in (LOST_IN_RECOVERY, REBUILDING)
+    return server.is_downtimed and not (server.is_lost_in_recovery or server.is_being_rebuilt)
 
 
 NO_WORK = PlannedWork()

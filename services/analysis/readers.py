@@ -14,7 +14,6 @@ from typing import NamedTuple
 from services.analysis.binlog_sources import has_shorter_log, why_log_differs, why_log_unprotected
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.snapshot import Topology
 
 _GRACE_SECONDS = 4.0
@@ -131,7 +130,7 @@ def _judge(
 ) -> ReadVerdict | None:
     before = memory.verdict
     home = (before.cluster_id if before else "") or server.cluster_id
-    if server.has_incomplete_copy or (server.is_downtimed and server.downtime_reason == REBUILDING):
+    if server.has_incomplete_copy or server.is_being_rebuilt:
         return ReadVerdict(home, ReadState.BARRED, "its data is incomplete")
     if server.last_check_outcome is CheckOutcome.UNKNOWN:
         return before

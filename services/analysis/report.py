@@ -27,7 +27,6 @@ from services.model.coordinates import BinlogCoordinates
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.records.cluster_record import Place, WriteState
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.ancestry import was_never_polled
 from services.model.topology.tree import Topology
 from services.model.value import Value
@@ -195,7 +194,7 @@ def analyze_instances(
             continue
         problem, structure = refine_problem(match_problem(facts), facts), structure_problems_of(facts)
         problem = with_stale_replicas(with_write_gate(problem, facts, topology), facts, topology)
-        if instance.is_downtimed and instance.downtime_reason == REBUILDING and not replicas:
+        if instance.is_being_rebuilt and not replicas:
             # During the copy, the server has no source and restarts, so it looks like a failed master.
             problem, structure = NO_PROBLEM, ()
             gaps = [gap for gap in gaps if gap.code in _REBUILD_CODES]

@@ -22,7 +22,6 @@ from services.model.keys import NO_KEY
 from services.model.plurals import pluralize
 from services.model.rejoin_state import errant_or_extra_gtids, rebuild_advice, unsent_transactions
 from services.model.tags import RETIRED, SKIPPED_TRANSACTION, UNVERIFIED_TABLES
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import Topology
 from services.planning.fitness import blocked_hosts_advice
 
@@ -189,7 +188,7 @@ def _is_source_to_blame(channel: Instance | Channel, topology: Topology) -> bool
     if source is None:
         return False
     is_down = source.last_check_outcome.is_connection_failure and not source.may_be_waiting_for_ack
-    is_restarting = source.is_downtimed and source.downtime_reason != LOST_IN_RECOVERY
+    is_restarting = source.is_downtimed and not source.is_lost_in_recovery
     is_retrying = channel.receiver_state is ThreadState.OTHER
     return is_down or (is_retrying and is_restarting)
 

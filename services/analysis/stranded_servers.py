@@ -42,7 +42,6 @@ from services.model.rejoin_state import (
     unfinished_rebuild_advice,
     why_not_comparable,
 )
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.tree import Topology
 
@@ -74,7 +73,7 @@ def lost_replica_warning(server: Instance, topology: Topology) -> Advice:
         return NO_ADVICE
     if server.replication_running:
         return _skipped_transactions_warning(server, topology)
-    is_lost = server.is_downtimed and server.downtime_reason == LOST_IN_RECOVERY
+    is_lost = server.is_lost_in_recovery
     if not is_lost and not is_refused_by_source(server) and not has_unreadable_relay_log(server):
         return _not_started_warning(server, topology)
     master = master_of(server, topology)
@@ -134,7 +133,7 @@ def _skipped_transactions_warning(replica: Instance, topology: Topology) -> Advi
 
 def _failed_rebuild_warning(server: Instance, topology: Topology) -> Advice:
     """Warn about a server whose rebuild failed. If it is the master, the rebuild cannot be repeated."""
-    is_rebuilding = server.is_downtimed and server.downtime_reason == REBUILDING
+    is_rebuilding = server.is_being_rebuilt
     if not is_rebuilding and not server.has_incomplete_copy:
         return NO_ADVICE
     key, master = server.key, master_of(server, topology)
@@ -219,7 +218,7 @@ def detached_member_finding(former: Instance, master: Instance, topology: Topolo
 
 def _return_advice(former: Instance, master: Instance, topology: Topology) -> Advice:
     key, member = former.key, master.cluster_record.member(former.key)
-    if former.downtime_reason == REBUILDING:
+    if former.is_being_rebuilt:
         return unfinished_rebuild_advice(former).also(rebuild_prerequisite(former, master, topology))
     if member is None or not is_recorded_server(former, member, master.cluster_record):
         rebuild = rebuild_advice(former, master) + rebuild_prerequisite(former, master, topology)

@@ -24,7 +24,7 @@ from services.config import EffectiveSettings
 from services.host.tasks import TaskSet
 from services.host.times import add_seconds, utc_now
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.raised_limits import RaisedLimit, format_limits, parse_limits
+from services.model.raised_limits import RaisedLimit, format_limits
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.recoveries import (
     OPERATION,
@@ -43,6 +43,7 @@ from services.planning.operations.kinds import kind_of
 from services.policies.analysis import durability_policy
 from services.policies.polling import login
 from services.policies.recovery import timing
+from services.store.attribute_records import LIMITS, read_raised_limits
 from services.store.errors import MasterChangedError, StoreError
 from services.store.schema import LONGEST_NAME
 from services.store.store import Store
@@ -183,13 +184,12 @@ class _ClusterInStore:
         return self.restarts.recorded(self._id, replica, self.lease.term)
 
     async def raised_limits(self, server: InstanceKey) -> dict[str, RaisedLimit]:
-        return parse_limits((await self.store.tags.values_of(RAISED_LIMITS))[RAISED_LIMITS].get(server, ""))
+        return await read_raised_limits(self.store, server)
 
     async def store_raised_limits(self, server: InstanceKey, limits: Mapping[str, RaisedLimit]) -> None:
         if limits:
-            await self.store.tags.put(
-                InstanceTag(key=server, name=RAISED_LIMITS, value=format_limits(limits))
-            )
+            await LIMITS.put(self.store, server, text := format_limits(limits), dict(limits))
+            await self.store.tags.put(InstanceTag(key=server, name=RAISED_LIMITS, value=text))
         else:
             await self.store.tags.remove(TagTerm(RAISED_LIMITS), key=server)
 

@@ -28,7 +28,6 @@ from services.model.rejoin_state import (
     transactions_missing_on_successor,
     why_not_comparable,
 )
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import Topology
 
 Servers = Mapping[InstanceKey, Instance]
@@ -221,7 +220,7 @@ def _is_reinstated(former: Instance, master: Instance, servers: Servers) -> bool
             (peer.is_last_check_valid and not peer.read_only) or is_refused_by_source(peer) for peer in others
         )
         return (is_followed or _was_left_for(servers, master, former.key)) and not is_disputed
-    has_data = (former.executed or not master.executed) and former.downtime_reason != REBUILDING
+    has_data = (former.executed or not master.executed) and not former.is_being_rebuilt
     return bool(is_followed and master.read_only and has_data) and not is_ahead_of(master, others, former)
 
 
@@ -246,8 +245,7 @@ def _was_left_for(servers: Servers, master: Instance, other: InstanceKey) -> boo
     followers = (m.key for m in record.members if m.role is Role.REPLICA and not m.is_detached)
     reachable = [servers[key] for key in followers if key in servers and servers[key].is_last_check_valid]
     return bool(reachable) and all(
-        replica.downtime_reason != LOST_IN_RECOVERY and replicates_from(servers, replica, other)
-        for replica in reachable
+        not replica.is_lost_in_recovery and replicates_from(servers, replica, other) for replica in reachable
     )
 
 

@@ -15,7 +15,6 @@ from services.model.holdings import authored_by, exclude_originated_on
 from services.model.instance import Instance
 from services.model.records.cluster_record import ClusterRecord, Member
 from services.model.rejoin_state import skipped_transactions
-from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 
 
@@ -43,7 +42,7 @@ def update_orphaned_gtids(
     member: Member, server: Instance, master: Instance, others: Iterable[Instance], *, has_lost: bool
 ) -> Member:
     """Update a member's orphaned GTIDs from the latest polls. ``has_lost`` means the master lost data."""
-    if server.downtime_reason == REBUILDING:  # the delete gate has already approved the rebuild
+    if server.is_being_rebuilt:  # the delete gate has already approved the rebuild
         return replace(member, orphaned_gtids="", are_gtids_reused=False)
     if server.is_mariadb != master.is_mariadb:
         return member

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from services.config.kinds import display_value
 from services.config.raft_rules import lacks_credentials, own_raft_address, raft_members
+from services.model.addresses import is_address
 from services.model.keys import InstanceKey
 
 if TYPE_CHECKING:
@@ -76,6 +77,41 @@ def _binds_all_interfaces(s: Settings) -> bool:
 
 
 def _own_name() -> str:
+    import socket  # imported late, as in _resolve_hosts
+
+    return socket.gethostname()
+
+
+def _member_by_name(me: InstanceKey, members: tuple[InstanceKey, ...]) -> InstanceKey | None:
+    """Return the member whose host name is this node's with more or fewer domain labels, if it is unique.
+    An unqualified name identifies a host, so two members must not share it."""
+    ours = me.hostname.lower().rstrip(".").split(".")
+    if is_address(me.hostname):
+        return None
+    same = [
+        key
+        for key in members
+        if key.port == me.port
+        and not is_address(key.hostname)
+        and all(label == other for label, other in zip(ours, key.hostname.lower().split("."), strict=False))
+    ]
+    return same[0] if len(same) == 1 else None
+
+
+def _member_by_address(me: InstanceKey, members: tuple[InstanceKey, ...]) -> InstanceKey | None:
+    """Return the member that shares an IP address with this node, if it is unique and resolves in time."""
+    hosts = {key.hostname for key in (me, *members)}
+    addresses = _resolve_hosts(hosts)
+    same = [
+        key
+        for key in members
+        if key.port == me.port and addresses.get(key.hostname, set()) & addresses.get(me.hostname, set())
+    ]
+    return same[0] if len(same) == 1 else None
+
+
+def _resolve_hosts(hosts: set[str]) -> dict[str, set[str]]:
+    """Resolve each host name to its addresses. A lookup that hangs is abandoned at the deadline."""
     from threading import Thread
 
     from services.host.lookups import addresses_of  # at the top, it would slow down the command line client

@@ -18,7 +18,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry, JournalPhase
 from services.model.rejoin_state import has_unreadable_relay_log
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.binlogs.shutdowns import was_shut_down_cleanly
 from services.mysql.connection import Login
 from services.mysql.errors import StatementError
@@ -105,7 +104,7 @@ async def find_former_cluster(store: Store, server: Instance) -> Loss | None:
     masters = {cluster.id: cluster.master_key for cluster in await store.clusters.load()}
     if server.is_replica:
         master = masters.get(server.cluster_id, server.key)
-        if not (is_damaged or server.downtime_reason == LOST_IN_RECOVERY) or master == server.key:
+        if not (is_damaged or server.is_lost_in_recovery) or master == server.key:
             return None
         return Loss(cluster_id=server.cluster_id, master=master)
     for cluster_id, text in (await store.cluster_records.load()).items():

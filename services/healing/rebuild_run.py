@@ -35,7 +35,6 @@ from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
 from services.model.rejoin_state import rebuild_command
 from services.model.request_errors import NodeError, UnknownInstanceError
-from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import LeaseEndedError
 from services.planning.plan import Plan, Step, in_sequence
@@ -43,7 +42,7 @@ from services.planning.rejoin.delete_gate import DeleteDecision, approval
 from services.planning.rejoin.rebuild import REBUILD, rejoin_with_own_channel
 from services.planning.step_kinds import StepKind
 from services.planning.step_options import CopyOptions, DelayOptions, ReadOnlyOptions
-from services.registrations.own_downtimes import begin_downtime, end_downtime
+from services.registrations.own_downtimes import begin_rebuild_downtime, end_downtime
 
 REPEATABLE_KIND = "repeatable"
 """The kind of the journal entry that marks a rebuild that deleted nothing and was not vetoed or cancelled."""
@@ -267,7 +266,7 @@ class RebuildRun(Supervisor):
         checks = (step for step in planner.plan.steps if step.kind is StepKind.CHECK_NO_EXTRA)
         await self._run_steps([replace(step, gtid_set=str(evidence.facts.saved or "")) for step in checks])
         await mark_incomplete(store, key, evidence.uncloned)
-        await begin_downtime(store.registrations, key, self._runner.hostname, REBUILDING)
+        await begin_rebuild_downtime(store, key, self._runner.hostname)
         self._runner.observer.changed((key,))
         planner.deletion = replace(planner.deletion, has_begun=True)
         await self._run_steps([self._step(StepKind.FORGET_SOURCE)])

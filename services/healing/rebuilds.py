@@ -48,7 +48,6 @@ from services.model.records.recoveries import (
     JournalPhase,
     Recovery,
 )
-from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import LeaderLease, LeaseEndedError
 from services.operations.operation_change import conclusion_of, hooks_before, load_former_channels
@@ -226,7 +225,7 @@ class Rebuilds:
         loss = await find(store, target) if target is not None else None
         former = loss.cluster_id if loss is not None else ""
         last = last or await store.operations.latest(REWIND, key)
-        if last is not None and target is not None and target.downtime_reason == REBUILDING:
+        if last is not None and target is not None and target.is_being_rebuilt:
             former = cluster_id_of_lock_key(last.analysis_entry.cluster_id)
         cluster_id = request.cluster_id or (
             former or view.cluster.id

@@ -9,7 +9,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.tags import INCOMPLETE_COPY, TagTerm
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Topology
 from services.mysql.errors import MySQLError
 from services.store.store import Store
@@ -37,7 +36,7 @@ async def untag_reinstalled(
 
 def _is_reinstalled(server: Instance, topology: Topology) -> bool:
     """Require both signs: a restored backup also has a new uuid, and a running clone has no GTIDs either."""
-    if not server.is_last_check_valid or server.executed or server.downtime_reason == REBUILDING:
+    if not server.is_last_check_valid or server.executed or server.is_being_rebuilt:
         return False
     masters = (topology.instances.get(cluster.master_key) for cluster in topology.clusters)
     entries = (master.cluster_record.member(server.key) for master in masters if master is not None)

@@ -45,7 +45,6 @@ from services.model.rejoin_state import (
     rejoin_advice,
     why_not_comparable,
 )
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.monitoring.cluster_identities import deposed_by_others
 from services.mysql.errors import MySQLError
 from services.mysql.session import LeaderLease
@@ -478,7 +477,7 @@ class ReturningServers:
             await self._rebuilds.donors.unblock_if_hanging(loss.master, view, began, lease)
         resolved = replace(request, other=loss.master, argument=request.argument or loss.had)
         result = await self._operations.run(resolved, lease, view_of, dry_run=dry_run)
-        if request.name == REJOIN and not dry_run and server.downtime_reason == LOST_IN_RECOVERY:
+        if request.name == REJOIN and not dry_run and server.is_lost_in_recovery:
             await end_downtime(self._store.registrations, key, "it has rejoined its cluster")
             self._observer.changed((key,))
         return result

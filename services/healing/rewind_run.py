@@ -27,7 +27,6 @@ from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, JournalEntry, JournalPhase
 from services.model.rejoin_state import rebuild_command
-from services.model.topology.aliases import REBUILDING
 from services.mysql.errors import MySQLError
 from services.mysql.session import LeaseEndedError
 from services.planning.control_replication import disable_source_step
@@ -35,7 +34,7 @@ from services.planning.plan import Step
 from services.planning.rejoin.delete_gate import approval
 from services.planning.rejoin.rewind import REWIND, REWINDING
 from services.planning.step_kinds import StepKind
-from services.registrations.own_downtimes import begin_downtime, end_downtime
+from services.registrations.own_downtimes import begin_rebuild_downtime, end_downtime
 
 _ATTEMPTS = 3
 _PAUSE_SECONDS = 1.0
@@ -180,5 +179,5 @@ class RewindRun(RebuildRun):
     async def _bar_server(self) -> None:
         store, key = self._runner.store, self._planner.target
         await mark_rewinding(store, key)
-        await begin_downtime(store.registrations, key, self._runner.hostname, REBUILDING)
+        await begin_rebuild_downtime(store, key, self._runner.hostname)
         self._runner.observer.changed((key,))

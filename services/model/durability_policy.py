@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from services.model.downtime_kinds import DowntimeKind
 from services.model.instance import Instance, ThreadState
 from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, Protection
 from services.model.rejoin_state import needs_purged_logs
 from services.model.server_runs import is_same_run
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.merging import has_lossless_settings
-
-STOPPING = " (stopping)"
-"""Ends the reason of a downtime from just before a job stops the server until it has restarted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,12 +96,12 @@ def has_restarted(master: Instance) -> bool:
 
 def is_excluded_from_automation(server: Instance) -> bool:
     """Return whether an operator has excluded the server from automatic changes."""
-    return bool(server.maintenance) or (server.is_downtimed and server.downtime_reason != LOST_IN_RECOVERY)
+    return bool(server.maintenance) or (server.is_downtimed and not server.is_lost_in_recovery)
 
 
 def is_about_to_stop(server: Instance) -> bool:
     """Return whether a job is stopping the server. If that job dies, its downtime expires."""
-    return server.is_downtimed and server.downtime_reason.endswith(STOPPING)
+    return server.downtime_kind is DowntimeKind.STOP
 
 
 def is_pending_writable(master: Instance) -> bool:

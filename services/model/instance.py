@@ -19,6 +19,7 @@ from services.model.channel import (
 )
 from services.model.commit_wait import CommitWait
 from services.model.coordinates import INNODB_BINLOG_SUFFIX, NO_COORDINATES, BinlogCoordinates
+from services.model.downtime_kinds import LOST_IN_RECOVERY, DowntimeKind
 from services.model.external_channel import ExternalChannel
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.master_settings import SettingValues
@@ -303,6 +304,7 @@ class Instance(Value, frozen=True, kw_only=True):
     promotion_rule: str = "neutral"  # must, prefer, neutral, prefer_not, must_not
     is_candidate: bool = False
     is_downtimed: bool = False
+    downtime_kind: DowntimeKind = DowntimeKind.OPERATOR
     downtime_reason: str = ""
     downtime_owner: str = ""
     downtime_end_timestamp: str = ""
@@ -322,7 +324,7 @@ class Instance(Value, frozen=True, kw_only=True):
     unreceived_seconds: int = 0  # how long its IO thread has received nothing although its source is ahead
     exposures: tuple[Exposure, ...] = ()  # its own and, on a master, those of forgotten servers
     has_failed_reconnect: bool = False  # tagged FAILED_RECONNECT
-    raised_limits: str = ""  # the value of the tag RAISED_LIMITS
+    has_raised_limits: bool = False  # tagged RAISED_LIMITS
     is_retired: bool = False  # tagged RETIRED
     is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
@@ -346,6 +348,15 @@ class Instance(Value, frozen=True, kw_only=True):
     @property
     def is_binlog_server(self) -> bool:
         return "maxscale" in self.version.lower()
+
+    @property
+    def is_lost_in_recovery(self) -> bool:
+        return self.downtime_reason == LOST_IN_RECOVERY
+
+    @property
+    def is_being_rebuilt(self) -> bool:
+        """Return whether a rebuild or a rewind has begun and not succeeded."""
+        return self.downtime_kind is DowntimeKind.REBUILD
 
     @property
     def is_replica(self) -> bool:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
 MAX_INCREASE = 500
 """The most by which ``max_connections`` is raised."""
 _FIRST_INCREASE = 10
-_ENTRY = re.compile(r"\b(max_connections|thread_pool_[a-z_]+)=(\d{1,10})>(\d{1,10})>(\d{1,10})\b")
 
 
 class RaisedLimit(NamedTuple):
@@ -22,11 +20,6 @@ class RaisedLimit(NamedTuple):
     def explains(self, value: int) -> bool:
         """Return False if a person or a restart has changed the variable since."""
         return value in (self.previous, self.latest)
-
-
-def parse_limits(text: str) -> dict[str, RaisedLimit]:
-    """Parse the value of the tag. A user can write any text there, so only known variables are accepted."""
-    return {name: RaisedLimit(*map(int, values)) for name, *values in _ENTRY.findall(text)}
 
 
 def format_limits(limits: Mapping[str, RaisedLimit]) -> str:

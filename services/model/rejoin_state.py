@@ -14,7 +14,6 @@ from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.plurals import pluralize
 from services.model.records.cluster_record import MemberState, Role
 from services.model.tags import INCOMPLETE_COPY
-from services.model.topology.aliases import REBUILDING
 from services.model.transactions import TransactionSet
 
 _CANNOT_READ_BINLOG = frozenset({1236, 13114})
@@ -163,7 +162,7 @@ def copy_completion_commands(server: Instance) -> str:
     """Return the commands that declare a copy complete. A failed rebuild leaves a tag and a downtime."""
     commands = (
         (server.has_incomplete_copy, Command("untag", server.key, f"--tag {INCOMPLETE_COPY}")),
-        (server.downtime_reason == REBUILDING, Command("end-downtime", server.key)),
+        (server.is_being_rebuilt, Command("end-downtime", server.key)),
     )
     return joined((Prose(command) for is_needed, command in commands if is_needed), " and ")
 
@@ -192,7 +191,7 @@ def rejoin_advice(deposed: Instance, master: Instance, mismatch: str = "", first
     ``first`` is a clause about what must precede a rebuild.
     """
     key, new, rebuild = deposed.key, master.key, rebuild_advice(deposed) + first
-    if deposed.downtime_reason == REBUILDING:
+    if deposed.is_being_rebuilt:
         return unfinished_rebuild_advice(deposed).also(first)
     if mismatch:
         return Advice(

@@ -111,10 +111,9 @@ EFFECTIVE_TAGS = (
     ),
     EffectiveTag(
         RAISED_LIMITS,
-        "raised_limits",
-        "Its connection limits were raised while commits waited. The value has the limits",
+        "has_raised_limits",
+        "Its connection limits were raised while commits waited. The value displays the limits",
         "The leader restores them",
-        empty_value="",
     ),
     EffectiveTag(
         RETIRED,

@@ -13,7 +13,6 @@ from services.model.keys import NO_KEY
 from services.model.plurals import name_list
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.records.registrations import HostAttribute
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import Topology
 from services.monitoring.inventory import Inventory
 from services.store.attribute_records import CLUSTER_ALIAS
@@ -105,7 +104,7 @@ def _are_separate(one: Cluster, other: Cluster, topology: Topology) -> bool:
         return False
     return all(
         old.is_last_check_valid
-        and not (old.is_retired or old.downtime_reason == REBUILDING)
+        and not (old.is_retired or old.is_being_rebuilt)
         and (
             new.former_master_key != old.key
             or (not (old.read_only or new.read_only) and old.seen_at > new.detached_at)

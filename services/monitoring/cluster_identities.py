@@ -24,7 +24,6 @@ from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import AuditEntry, DeposedMaster, ReportEvent
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity, Topology, roots_without_identity
 from services.monitoring.cluster_aliases import ClusterAliases
 from services.monitoring.empty_clusters import EmptyClusters
@@ -177,7 +176,7 @@ class ClusterIdentities:
                 if root in topology.instances
                 and topology.instances[root].seen_at
                 and root not in identified
-                and topology.instances[root].downtime_reason != REBUILDING
+                and not topology.instances[root].is_being_rebuilt
                 and not may_yet_be_promoted(topology, topology.instances[root])
             ]
             if not new:
@@ -248,7 +247,7 @@ class ClusterIdentities:
     async def _end_lost_downtime(self, master: InstanceKey) -> None:
         """End the lost-in-recovery downtime of a new master, because the downtime would hide a failure."""
         known = self._inventory.instances.get(master)
-        if known is not None and known.downtime_reason == LOST_IN_RECOVERY:
+        if known is not None and known.is_lost_in_recovery:
             message = f"{master} is the master now: its downtime has ended"
             entry = AuditEntry(at=utc_now(), type="end-downtime", instance=master, message=message)
             await self._store.registrations.end_downtime(master, entry)

@@ -8,8 +8,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from services.host.times import add_seconds, seconds_until
+from services.model.downtime_kinds import DowntimeKind
 from services.model.instance import Instance
-from services.model.keys import InstanceKey
+from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.declined_repair import DeclinedRepair
 from services.model.records.durability_record import NO_RECORD
 from services.model.records.exposure import Exposure
@@ -40,6 +41,7 @@ def detected_rules(instances: Iterable[Instance], lasting_seconds: float) -> tup
 class CurrentRegistrations:
     rules: tuple[CandidateRule, ...] = ()
     downtimes: tuple[Downtime, ...] = ()
+    downtime_kinds: Mapping[InstanceKey, DowntimeKind] = field(default_factory=dict)
     maintenances: tuple[Maintenance, ...] = ()
     unresolves: tuple[HostnameUnresolve, ...] = ()
     durability: Mapping[str, Records] = field(default_factory=dict)
@@ -87,7 +89,7 @@ class CurrentRegistrations:
             wanted = {
                 # a detected rule takes precedence over a registered rule
                 **_rule_fields(instance.detected_promotion_rule or rules.get(key, "neutral")),
-                **_downtime_fields(downtimes.get(key)),
+                **_downtime_fields(downtimes.get(key), self.downtime_kinds),
                 "maintenance": f"{maintenance.owner}: {maintenance.reason}" if maintenance else "",
                 "holds_backend": key in self.backends,
                 **{
@@ -153,9 +155,12 @@ def _rule_fields(rule: str) -> dict[str, object]:
     return {"promotion_rule": rule, "is_candidate": rule in ("must", "prefer")}
 
 
-def _downtime_fields(downtime: Downtime | None) -> dict[str, object]:
+def _downtime_fields(
+    downtime: Downtime | None, kinds: Mapping[InstanceKey, DowntimeKind]
+) -> dict[str, object]:
     return {
         "is_downtimed": downtime is not None,
+        "downtime_kind": kinds.get(downtime.key if downtime else NO_KEY, DowntimeKind.OPERATOR),
         "downtime_reason": downtime.reason if downtime else "",
         "downtime_owner": downtime.owner if downtime else "",
         "downtime_end_timestamp": downtime.ends_at if downtime else "",

@@ -29,8 +29,8 @@ _NOT_STORED = frozenset(
         "last_check_errno", "refused_connections", "is_refusing_connections", "commit_wait",
         "binlog_readers", "missing_feature_privileges", "lacks_clone_plugin", "is_unlisted_new",
         "has_booted_as_source", "unreceived_seconds", "memory_loss", "is_at_connection_limit",
-        "returned_at", "blocked_hosts", "raised_limits", "account", "applier_lock_wait", "foreign_purged",
-        "always_starts_writable", "last_check_awaits_disk",
+        "returned_at", "blocked_hosts", "has_raised_limits", "account", "applier_lock_wait",
+        "foreign_purged", "always_starts_writable", "last_check_awaits_disk",
         "cluster_record",  # stored per cluster
         "exposures", "login_test", "declined_repair",  # stored as attributes
         "holds_backend",  # differs between nodes

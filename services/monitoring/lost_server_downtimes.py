@@ -15,7 +15,7 @@ from services.host.times import add_seconds, utc_now
 from services.model.instance import Instance
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.records.registrations import Downtime
-from services.model.topology.tree import LOST_IN_RECOVERY, Topology
+from services.model.topology.tree import Topology
 from services.store.registrations import RegistrationStore
 
 LOST_SECONDS = 365 * 86400.0
@@ -34,7 +34,7 @@ def due_changes(downtimes: Iterable[Downtime], topology: Topology, now: str) -> 
     """Return the downtimes to end or renew at ``now``. A downtime shorter than a year is never renewed."""
     lifted, renewed = [], []
     for downtime in downtimes:
-        if downtime.reason != LOST_IN_RECOVERY:
+        if not downtime.is_for_lost_server:
             continue
         instance = topology.instances.get(downtime.key)
         is_old = downtime.begins_at <= add_seconds(now, -_MIN_AGE_SECONDS)

@@ -16,7 +16,6 @@ from services.cluster_record.outside_promotions import why_cannot_follow_promoti
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.model.topology.tree import Topology
 from services.monitoring.cluster_identities import ClusterIdentities
 from services.monitoring.inventory import Inventory
@@ -75,7 +74,7 @@ class OutsideChanges:
         for old in [topology.instances.get(key) for key in self._inventory.registered]:
             if (
                 old is None
-                or old.downtime_reason != LOST_IN_RECOVERY
+                or not old.is_lost_in_recovery
                 or old.is_replica
                 or old.key in self._identities.deposed_keys
             ):

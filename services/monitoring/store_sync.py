@@ -29,7 +29,7 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.lost_server_downtimes import update_lost_downtimes
 from services.monitoring.measuring.samples import Samples
 from services.monitoring.outside_changes import OutsideChanges
-from services.store.attribute_records import DECLINED_REPAIRS, LOGIN_TESTS
+from services.store.attribute_records import DECLINED_REPAIRS, DOWNTIME_KINDS, LOGIN_TESTS
 from services.store.errors import StoreError
 from services.store.exposures import read_exposures
 from services.store.store import Store
@@ -210,8 +210,10 @@ class StoreSync:
             DECLINED_REPAIRS.read(store),
         )
         watched = () if self._in_raft else self._inventory.instances.values()
+        reasons = {downtime.key: downtime.reason for downtime in registrations.downtimes}
         registrations = replace(
             registrations,
+            downtime_kinds=await DOWNTIME_KINDS.read(store, reasons),
             durability=durability,
             tagged=tagged,
             exposures=await read_exposures(store, tagged[EXPOSED_READERS]),

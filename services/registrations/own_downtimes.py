@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from services.host.times import add_seconds, utc_now
+from services.model.downtime_kinds import LOST_IN_RECOVERY, REBUILDING, DowntimeKind
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import AuditEntry
 from services.model.records.registrations import Downtime
-from services.model.topology.tree import LOST_IN_RECOVERY
 from services.monitoring.lost_server_downtimes import LOST_SECONDS
+from services.store.attribute_records import DOWNTIME_KINDS
 from services.store.registrations import RegistrationStore
+from services.store.store import Store
 
 
 async def register_downtimes(
@@ -26,6 +28,11 @@ async def register_downtimes(
     for key in lost:
         await begin_downtime(registrations, key, owner, LOST_IN_RECOVERY, minutes)
     await end_downtime(registrations, successor, "it was promoted")
+
+
+async def begin_rebuild_downtime(store: Store, key: InstanceKey, owner: str) -> None:
+    await DOWNTIME_KINDS.put(store, key, REBUILDING, DowntimeKind.REBUILD)
+    await begin_downtime(store.registrations, key, owner, REBUILDING)
 
 
 async def begin_downtime(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from services.host.times import add_seconds
+from services.model.downtime_kinds import DowntimeKind
 from services.model.keys import InstanceKey
 from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 from services.registrations.request import (
@@ -15,6 +16,7 @@ from services.registrations.request import (
     checked_name,
     checked_text,
 )
+from services.store.attribute_records import DOWNTIME_KINDS
 
 DEFAULT_SECONDS = 600
 """The duration of maintenance, and the default duration of a downtime."""
@@ -47,6 +49,7 @@ class BeginDowntime(Request[None]):
     owner: str
     reason: str
     seconds: int = 0
+    kind: DowntimeKind = DowntimeKind.OPERATOR
 
     async def carry_out(self, context: RequestContext) -> None:
         downtime = Downtime(
@@ -57,6 +60,7 @@ class BeginDowntime(Request[None]):
             ends_at=add_seconds(context.now, self.seconds or DEFAULT_SECONDS),
         )
         entry = context.entry("begin-downtime", downtime.summary, key=self.key, by=self.by)
+        await DOWNTIME_KINDS.put(context.store, downtime.key, downtime.reason, self.kind)
         await context.store.registrations.begin_downtime(downtime, entry)
         context.events.append(entry)
 

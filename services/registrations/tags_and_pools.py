@@ -8,7 +8,7 @@ from services.host.times import add_seconds
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.registrations import HostAttribute, InstanceTag
 from services.model.request_errors import RefusedError
-from services.model.tags import TagTerm
+from services.model.tags import RAISED_LIMITS, TagTerm
 from services.registrations.request import (
     AGREED_CHARACTERS_MAX,
     Request,
@@ -19,7 +19,7 @@ from services.registrations.request import (
     checked_text,
     checked_word,
 )
-from services.store.attribute_records import is_own_attribute
+from services.store.attribute_records import LIMITS, is_own_attribute, read_raised_limits
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +38,10 @@ class PutTag(Request[None]):
         )
         message = f"{tag.name}={tag.value}"
         entry = context.entry("put-instance-tag", message, key=self.key, by=self.by)
+        if tag.name == RAISED_LIMITS:  # the new value displays the same limits
+            await LIMITS.put(
+                context.store, tag.key, tag.value, await read_raised_limits(context.store, tag.key)
+            )
         await context.store.tags.put(tag, entry)
         context.events.append(entry)
 

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
 import msgspec
 
 from services.host.times import utc_now
+from services.model.downtime_kinds import DowntimeKind
+from services.model.keys import InstanceKey
+from services.model.raised_limits import RaisedLimit
 from services.model.records.declined_repair import DeclinedRepair
 from services.model.records.exposure import Exposure
+from services.model.records.old_formats import kind_from_reason, limits_from_tag
 from services.model.records.registrations import HostAttribute
 from services.model.records.replication_logins import LoginHistory, LoginTest
-from services.model.tags import EXPOSED_READERS
+from services.model.tags import EXPOSED_READERS, RAISED_LIMITS
 from services.store.store import Store
 
 
@@ -39,6 +44,35 @@ class AttributeRecords[T]:
             )
 
 
+@dataclass(frozen=True)
+class DisplayedStates[T]:
+    """A server's state that a text displays, such as a downtime's reason. The methods raise StoreError.
+
+    A record holds both, and applies for as long as the server has that text. Store it before the text.
+    ``from_old_text`` converts a text that an earlier release wrote without a record.
+    """
+
+    records: AttributeRecords[tuple[str, T]]
+    from_old_text: Callable[[str], T]
+
+    async def read(self, store: Store, texts: Mapping[InstanceKey, str]) -> dict[InstanceKey, T]:
+        subject = str(*texts) if len(texts) == 1 else None
+        records, states = await self.records.read(store, subject) if texts else {}, {}
+        for key, text in texts.items():
+            record = records.get(str(key))
+            states[key] = record[1] if record and record[0] == text else self.from_old_text(text)
+        return states
+
+    async def put(self, store: Store, key: InstanceKey, text: str, state: T) -> None:
+        """Store the state. An empty one needs a record only if the text would otherwise have an effect."""
+        if state != self.from_old_text("") or (await self.read(store, {key: text}))[key] != state:
+            await self.records.put(store, str(key), (text, state))
+
+
+DOWNTIME_KINDS = DisplayedStates(
+    AttributeRecords("downtime-kind", tuple[str, DowntimeKind]), kind_from_reason
+)
+LIMITS = DisplayedStates(AttributeRecords(RAISED_LIMITS, tuple[str, dict[str, RaisedLimit]]), limits_from_tag)
 LOGIN_HISTORIES = AttributeRecords("replication-logins", LoginHistory)
 LOGIN_TESTS = AttributeRecords("replication-login-test", LoginTest)
 DECLINED_REPAIRS = AttributeRecords("declined-repair", DeclinedRepair)
@@ -49,7 +83,15 @@ CLUSTER_ALIAS = "cluster-alias"
 """Its value is plain text."""
 
 _RECORDS = (LOGIN_HISTORIES, LOGIN_TESTS, DECLINED_REPAIRS, TOKEN_REVOCATIONS, EXPOSURES)
-_OWN_NAMES = frozenset({CLUSTER_ALIAS, *(records.name for records in _RECORDS)})
+_OWN_NAMES = frozenset(
+    {CLUSTER_ALIAS, RAISED_LIMITS, DOWNTIME_KINDS.records.name, *(records.name for records in _RECORDS)}
+)
+
+
+async def read_raised_limits(store: Store, key: InstanceKey) -> dict[str, RaisedLimit]:
+    """Return the limits that the leader has to restore. Removing their tag gives that up."""
+    texts = {tag.key: tag.value for tag in await store.tags.tags(key) if tag.name == RAISED_LIMITS}
+    return (await LIMITS.read(store, texts)).get(key, {})
 
 
 def is_own_attribute(name: str) -> bool:

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from sqlalchemy import Connection, NullPool, column, create_engine, inspect, literal, select, table, text
 from sqlalchemy.exc import DBAPIError
 
-from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.model.downtime_kinds import LOST_IN_RECOVERY
 from services.store.backend import Backend, SQLiteBackend
 from services.store.errors import StoreUnusableError
 from services.store.mysql import MySQLDatabase

@@ -13,9 +13,10 @@ from api.cli.client.following import Follower
 from api.cli.client.http import Api, NoSuchRouteError
 from api.cli.client.options import ClientError, Options
 from api.cli.client.printers import key_text
-from services.model.durability_policy import STOPPING
 from services.model.escaping import one_line
 
+STOPPING = " (stopping)"
+"""Ends the reason of a downtime while it announces a stop."""
 _TAKEOVER = "graceful-master-takeover-auto"
 
 

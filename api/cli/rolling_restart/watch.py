@@ -10,10 +10,9 @@ from contextlib import contextmanager, suppress
 from urllib.parse import urlencode
 
 from api.cli.client.options import ClientError
-from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
-from services.model.durability_policy import STOPPING
+from api.cli.rolling_restart.cluster import STOPPING, ClusterApi, Server, State, say
+from services.model.downtime_kinds import LOST_IN_RECOVERY, DowntimeKind
 from services.model.server_runs import is_same_run
-from services.model.topology.aliases import ROLLING_RESTART
 
 _DOWNTIME_SECONDS = 60
 _RENEWAL_SECONDS = 20.0
@@ -28,11 +27,11 @@ class MasterFailedError(ClientError):
 class Watch:
     def __init__(self, api: ClusterApi, master: Server, timeout: float) -> None:
         self.master, self._api, self._timeout = master, api, timeout
-        self.reason = f"{ROLLING_RESTART} {secrets.token_hex(3)}"
+        self.reason = f"rolling-restart {secrets.token_hex(3)}"
         """The reason of this job's downtimes, which tells them from those of a second job."""
         self._held: Server | None = None
         self._renewed_at = -math.inf
-        self._suffix = ""
+        self._stage = DowntimeKind.RESTART
 
     def look(self) -> State:
         """Read the cluster, and renew the downtime if that is due. Raises MasterFailedError."""
@@ -47,15 +46,15 @@ class Watch:
         is_missing = held is not None and held.downtime_reason != self.reason
         is_due = is_missing or time.monotonic() - self._renewed_at > _RENEWAL_SECONDS
         if held is not None and is_due and self._may_downtime(held):
-            reason = self.reason + self._suffix
+            reason = self.reason + (STOPPING if self._stage is DowntimeKind.STOP else "")
             query = {"owner": self._api.owner, "reason": reason, "duration": f"{_DOWNTIME_SECONDS}s"}
-            self._api.change(f"begin-downtime/{held.path}?{urlencode(query)}")
+            self._api.change(f"begin-downtime/{held.path}?{urlencode(query)}&stage={self._stage}")
             self._renewed_at = time.monotonic()
         return state
 
     def _may_downtime(self, server: Server) -> bool:
         """Leave anyone else's downtime alone, except the one that an old master gets when it is deposed."""
-        is_lost = server.is_deposed and server.downtime_reason == "lost-in-recovery"
+        is_lost = server.is_deposed and server.downtime_reason == LOST_IN_RECOVERY
         return is_lost or server.downtime_reason in ("", self.reason)
 
     def glance(self) -> None:
@@ -98,11 +97,11 @@ class Watch:
     @contextmanager
     def stopping(self) -> Iterator[None]:
         """Announce in the downtime, from the next look on, that the policy cannot count on the server."""
-        self._suffix, self._renewed_at = STOPPING, -math.inf
+        self._stage, self._renewed_at = DowntimeKind.STOP, -math.inf
         try:
             yield
         finally:
-            self._suffix, self._renewed_at = "", -math.inf
+            self._stage, self._renewed_at = DowntimeKind.RESTART, -math.inf
 
     def end_downtime(self, state: State, name: str) -> None:
         if (server := state.servers.get(name)) is not None and server.downtime_reason == self.reason:

@@ -10,13 +10,13 @@ from services.changes.steps.event_scheduler import set_scheduler
 from services.changes.steps.fencing import fence, is_fenced, read_only_warnings
 from services.changes.steps.relay_logs import executed_on
 from services.host.times import utc_now
+from services.model.downtime_kinds import DowntimeKind
 from services.model.gtid import GtidSyntaxError
 from services.model.gtid_text import parse_gtids
 from services.model.instance import Instance, ThreadState
 from services.model.plurals import pluralize
 from services.model.records.recoveries import DeposedMaster
 from services.model.rejoin_state import missing_on_successor
-from services.model.topology.aliases import ROLLING_RESTART
 from services.model.transactions import TransactionSet
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
@@ -114,7 +114,7 @@ async def _needs_lock(
 ) -> bool:
     if dialect_for(instance.version).blocks_privileged_writes or not locks.is_due(instance, lease):
         return False
-    if instance.read_only and instance.downtime_reason.startswith(ROLLING_RESTART):
+    if instance.read_only and instance.downtime_kind in (DowntimeKind.RESTART, DowntimeKind.STOP):
         return False  # the operator's command may run mariadb-upgrade, which must not be killed
     if not instance.read_only or instance.receiver_state is not ThreadState.RUNNING:
         return True

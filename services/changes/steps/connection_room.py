@@ -151,8 +151,7 @@ async def _restore_limits(step: Step, env: Environment, session: FencedSession) 
             return
         await _set(step, session, wanted)
         env.state.side_effects.append(f"restored {_describe(values, wanted)} on {step.instance}")
-    if limits:
-        await env.cluster.store_raised_limits(step.instance, {})
+    await env.cluster.store_raised_limits(step.instance, {})
 
 
 async def _set(step: Step, session: FencedSession, values: Mapping[str, int]) -> None:

@@ -24,7 +24,7 @@ def _has_unknown_field(data: Any, known: Any) -> bool:
     """msgspec ignores a field that a data class lacks, and this member would then store other rows."""
     if isinstance(data, dict):
         return any(name not in known or _has_unknown_field(item, known[name]) for name, item in data.items())
-    return isinstance(data, list) and any(map(_has_unknown_field, data, known))
+    return isinstance(data, list) and any(map(_has_unknown_field, data, known, strict=True))
 
 
 class UnknownCommandError(Exception):

@@ -1,4 +1,4 @@
-"""Converts the JSON that earlier releases stored to the current format.
+"""Converts what earlier releases stored to the current format.
 
 Old rows arrive when a store is opened, a raft log is replayed, a snapshot is installed or a backup is
 restored. Each decoder therefore converts what it reads, and nothing writes an old format.
@@ -6,10 +6,13 @@ restored. Each decoder therefore converts what it reads, and nothing writes an o
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from services.model.channel import ThreadState
+from services.model.downtime_kinds import REBUILDING, DowntimeKind
 from services.model.keys import InstanceKey
+from services.model.raised_limits import RaisedLimit
 
 type Json = dict[str, Any]
 
@@ -24,6 +27,20 @@ _STAND_INS = {
     "refetch-relay-log": "start-replication",
     **dict.fromkeys(("undo-transactions", "verify-undo", "reset-position"), "verify"),
 }
+_RESTART = re.compile(r"rolling-restart [0-9a-f]{6}( \(stopping\))?")
+_LIMIT = re.compile(r"\b(max_connections|thread_pool_[a-z_]+)=(\d{1,10})>(\d{1,10})>(\d{1,10})\b")
+
+
+def kind_from_reason(reason: str) -> DowntimeKind:
+    """Recognize the exact reasons in which releases up to 3bf5d16f kept the kind of their own downtimes."""
+    if restart := _RESTART.fullmatch(reason):
+        return DowntimeKind.STOP if restart[1] else DowntimeKind.RESTART
+    return DowntimeKind.REBUILD if reason == REBUILDING else DowntimeKind.OPERATOR
+
+
+def limits_from_tag(value: str) -> dict[str, RaisedLimit]:
+    """Parse the raised limits, which 3bf5d16f kept in the value of their tag."""
+    return {name: RaisedLimit(*map(int, values)) for name, *values in _LIMIT.findall(value)}
 
 
 def key_fields(host: str, port: int) -> Json:

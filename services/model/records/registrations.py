@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from services.model.downtime_kinds import LOST_IN_RECOVERY
 from services.model.keys import InstanceKey
 from services.model.records.audit_messages import DowntimeStartedMessage
 
@@ -28,6 +29,10 @@ class Downtime:
     reason: str
     begins_at: str
     ends_at: str
+
+    @property
+    def is_for_lost_server(self) -> bool:
+        return self.reason == LOST_IN_RECOVERY
 
     @property
     def summary(self) -> str:

@@ -22,13 +22,6 @@ from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
 from services.model.topology.ancestry import TreeNode
 
-LOST_IN_RECOVERY = "lost-in-recovery"
-"""The downtime reason of servers that a recovery left behind. Such servers suggest no alias."""
-ROLLING_RESTART = "rolling-restart"
-"""How the reason of a rolling restart's downtime begins."""
-REBUILDING = "rebuild-incomplete"
-"""The downtime reason of a server until its rebuild has succeeded. Such servers suggest no alias either."""
-
 AliasesByName = tuple[tuple[str, str], ...]
 """Pairs of a cluster name pattern and the alias for matching clusters (`ClusterNameToAlias`)."""
 
@@ -197,7 +190,7 @@ def _pattern_alias(cluster: Cluster, by_id: Mapping[str, ClusterIdentity], by_na
 
 
 def is_lost_or_rebuilding(instance: Instance) -> bool:
-    return instance.is_downtimed and instance.downtime_reason in (LOST_IN_RECOVERY, REBUILDING)
+    return instance.is_lost_in_recovery or instance.is_being_rebuilt
 
 
 def _is_reachable(instance: Instance) -> bool:

@@ -31,6 +31,7 @@ _REGISTERED = (
     "promotion_rule",
     "is_candidate",
     "is_downtimed",
+    "downtime_kind",
     "downtime_reason",
     "downtime_owner",
     "downtime_end_timestamp",

@@ -42,7 +42,8 @@ _state = attrgetter(
     "registered_replicas", "also_known_as", "replication_group_name", "replication_group_member_role",
     "replication_group_member_state", "replication_group_primary_key", "cluster_name",
     "suggested_cluster_alias", "detected_cluster_domain", "last_check_outcome", "is_last_check_valid",
-    "read_only", "is_downtimed", "downtime_reason", "configured_group", "has_group_quorum", "is_desynced",
+    "read_only", "is_downtimed", "downtime_reason", "downtime_kind", "configured_group", "has_group_quorum",
+    "is_desynced",
     "external_channels", "dump_threads", "unlisted_replicas", "replication_user",
     "leftover_source",
 )  # fmt: skip

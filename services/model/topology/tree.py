@@ -20,12 +20,11 @@ from collections.abc import Iterable, Sequence
 from services.model.cluster import Cluster, ClusterIdentity
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.model.topology.aliases import LOST_IN_RECOVERY, suggested_alias, with_aliases
+from services.model.topology.aliases import suggested_alias, with_aliases
 from services.model.topology.places import TreePolicy, compute_placements, with_derived_fields
 from services.model.topology.snapshot import Topology
 
 __all__ = [
-    "LOST_IN_RECOVERY",
     "Cluster",
     "ClusterIdentity",
     "Topology",

@@ -14,7 +14,6 @@ from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.memory_tables import MemoryTables
 from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.eligibility import PromotionPolicy
 from services.planning.operations.memory_tables import restart_effect, restart_notes, why_restart_would_stop
 from services.planning.operations.routine_checks import Absence, absence_of, why_unsupported
@@ -143,7 +142,7 @@ def _obstacle(server: Instance, master: Instance, *, awaits_rejoin: bool) -> str
     key = server.key
     if server.maintenance:
         return f"{key} is in maintenance ({server.maintenance})"
-    if server.is_downtimed and server.downtime_reason != LOST_IN_RECOVERY:
+    if server.is_downtimed and not server.is_lost_in_recovery:
         why = f"{server.downtime_owner}: {server.downtime_reason}"
         return f"{key} is downtimed until {server.downtime_end_timestamp} ({why})"
     if not server.is_last_check_valid:

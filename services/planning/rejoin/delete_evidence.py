@@ -17,7 +17,6 @@ from services.model.records.cluster_record import MemberState
 from services.model.records.departure import DepartureCause
 from services.model.rejoin_state import is_refused_by_source, needs_purged_logs, why_not_comparable
 from services.model.server_runs import is_same_run
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.merging import has_lossless_settings
 from services.model.transactions import TransactionSet
 from services.planning.frozen_cluster import FrozenCluster, acknowledges
@@ -198,8 +197,7 @@ def operator_pauses(*servers: Instance) -> list[str]:
     return [
         f"{server.key} is {'in maintenance' if server.maintenance else 'downtimed'}"
         for server in servers
-        if server.maintenance
-        or (is_excluded_from_automation(server) and server.downtime_reason != REBUILDING)
+        if server.maintenance or (is_excluded_from_automation(server) and not server.is_being_rebuilt)
     ]
 
 
@@ -211,7 +209,7 @@ def manual_changes(server: Instance, master: Instance) -> list[str]:
         f"{server.key} was retired": server.is_retired,
         f"the master {master.key} is read-only": not is_master_in_service(master),
         f"the IO thread of {server.key} was stopped": is_stopped and not server.last_io_errno,
-        f"an earlier rebuild of {server.key} did not complete": server.downtime_reason == REBUILDING,
+        f"an earlier rebuild of {server.key} did not complete": server.is_being_rebuilt,
     }
     return [sign for sign, applies in signs.items() if applies]
 

@@ -21,7 +21,7 @@ from services.model.rejoin_state import (
     written_with_id_of,
 )
 from services.model.tags import INCOMPLETE_COPY, SKIPPED_TRANSACTION, UNVERIFIED_TABLES
-from services.model.topology.aliases import REBUILDING, is_lost_or_rebuilding
+from services.model.topology.aliases import is_lost_or_rebuilding
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.outside_readers import unpolled_replicas
 from services.model.versions import Version
@@ -234,7 +234,7 @@ def is_master_again(master: Instance, members: Sequence[Instance]) -> bool:
 
     Its data then counts as complete, unless another member has older transactions that it lacks.
     """
-    if master.downtime_reason != REBUILDING or not master.is_last_check_valid or master.read_only:
+    if not master.is_being_rebuilt or not master.is_last_check_valid or master.read_only:
         return False
     others = [peer for peer in members if peer.key != master.key]
     is_followed = any(
@@ -363,7 +363,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
             not request.has_hook and not is_compatible,
             f"runs {donor.version}, and CLONE needs {target.version}",
         ),
-        (donor.downtime_reason == REBUILDING, "is being rebuilt"),
+        (donor.is_being_rebuilt, "is being rebuilt"),
         (
             donor.has_incomplete_copy,
             Prose("has an incomplete copy of the data (once it is complete, run ", untag, ")"),

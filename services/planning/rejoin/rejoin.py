@@ -23,7 +23,6 @@ from services.model.rejoin_state import (
     why_not_comparable,
 )
 from services.model.tags import INCOMPLETE_REWIND
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.transactions import TransactionSet
 from services.planning.compatibility import uses_gtid, why_cannot_follow, why_would_skip
 from services.planning.control_replication import disable_source_step, threads_to_keep
@@ -70,7 +69,7 @@ def stranded_replicas(cluster: Cluster, instances: Iterable[Instance]) -> list[I
         and server.is_replica
         and (
             cluster.is_fragment
-            or (server.downtime_reason == LOST_IN_RECOVERY and server.master_key != cluster.master_key)
+            or (server.is_lost_in_recovery and server.master_key != cluster.master_key)
             or purged_logs_advice(server, servers.get(server.master_key))
         )
     ]
@@ -258,7 +257,7 @@ def _channel_template(
 
 
 def _check_can_rejoin(old: Instance, new: Instance, servers: Servers, had: str) -> None:
-    if old.downtime_reason == REBUILDING:
+    if old.is_being_rebuilt:
         raise MoveRefusedError(rejoin_advice(old, new))
     if old.is_half_rewound:
         untag = Command("untag", old.key, f"--tag {INCOMPLETE_REWIND}")

@@ -127,7 +127,11 @@ def reconnect_steps(
 def limit_restorations(cluster: Sequence[Instance]) -> Iterator[Step]:
     """Yield a step for each server with raised limits. It only undoes our change, so no pause stops it."""
     for server in cluster:
-        if server.raised_limits and server.is_last_check_valid and not is_waiting_for_ack(server.commit_wait):
+        if (
+            server.has_raised_limits
+            and server.is_last_check_valid
+            and not is_waiting_for_ack(server.commit_wait)
+        ):
             yield step(server, StepKind.RESTORE_LIMITS, "restore its connection limits", required=False)
 
 

@@ -24,7 +24,6 @@ from services.model.keys import InstanceKey
 from services.model.records.notes import Note, NoteCode
 from services.model.records.recoveries import MASTER_RECOVERY, JournalEntry
 from services.model.request_errors import NodeError
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.mysql.session import LeaderLease
 from services.planning.failover.loss import known_exposure
 from services.planning.frozen_cluster import indirect_replicas
@@ -235,7 +234,7 @@ def _build_conclusion(
         lost = [key for key in result.failures if result.verified and (view is None or view.instance(key))]
         if run.settings.RejoinPolicy in ("auto", "rebuild"):  # keep operator downtimes: they pause rejoins
             downtimes = await runner.store.registrations.downtimes(utc_now())
-            kept = {downtime.key for downtime in downtimes if downtime.reason != LOST_IN_RECOVERY}
+            kept = {downtime.key for downtime in downtimes if not downtime.is_for_lost_server}
             lost = [key for key in lost if key not in kept]
         await register_downtimes(
             runner.store.registrations,

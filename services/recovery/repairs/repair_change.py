@@ -18,9 +18,9 @@ from services.changes.results import ChangeResult
 from services.host.times import utc_now
 from services.model.advice import Advice
 from services.model.advice_kinds import AdviceKind
+from services.model.downtime_kinds import LOST_IN_RECOVERY
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, JournalEntry
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.planning.plan import Plan
 from services.planning.relocation.orphans import EarlierRounds
 from services.planning.step_kinds import StepKind

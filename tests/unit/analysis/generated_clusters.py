@@ -7,10 +7,10 @@ from services.analysis import analyze
 from services.analysis.families import families_of
 from services.model.channel import Channel
 from services.model.commit_wait import CommitWait, WaitCause
+from services.model.downtime_kinds import LOST_IN_RECOVERY, DowntimeKind
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.cluster_record import ClusterRecord, Member, Role, WriteState
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.policies.analysis import analysis_policy
 from tests.unit.analysis.verdicts import ACKS, DOWN, DOWNTIME, DUPLICATE, STOPPED
@@ -31,7 +31,7 @@ _FACTS = (
     {"master_key": InstanceKey(f"//{M.hostname}", M.port)},
     {"receiver_state": ThreadState.STOPPED}, {"receiver_state": ThreadState.OTHER, "last_io_errno": 2003},
     {"is_downtimed": True, "downtime_reason": LOST_IN_RECOVERY},
-    {"is_downtimed": True, "downtime_reason": REBUILDING},
+    {"is_downtimed": True, "downtime_kind": DowntimeKind.REBUILD},
     {"commit_wait": CommitWait(WaitCause.ACKNOWLEDGEMENT, 3, 5)},
     {"semi_sync_master_enabled": True, "semi_sync_master_status": False, "semi_sync_master_wait_count": 1},
     {"unreceived_seconds": 99}, {"replication_lag_seconds": 99}, {"has_skipped_transaction": True},

@@ -9,10 +9,10 @@ from services.analysis.planned_work import PlannedWork, SlowSwitch
 from services.analysis.semi_sync import regain_acknowledger_fix
 from services.model.abilities import Feature
 from services.model.advice import Command, Prose
+from services.model.downtime_kinds import DowntimeKind
 from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.filters import ignores_only_system_schemas
 from services.model.instance import CheckOutcome
-from services.model.topology.aliases import REBUILDING
 from services.model.topology.tree import TreePolicy, derive
 from services.monitoring.cluster_aliases import alias_conflicts
 from services.node.verdicts import remedy_checker
@@ -94,7 +94,10 @@ def test_a_candidate_whose_sql_thread_is_blocked_is_not_promised(lag, is_promise
 
 @pytest.mark.parametrize(("read_only", "code"), [(True, Code.LOST_REPLICA), (False, Code.SECOND_WRITER)])
 def test_the_failed_rebuild_of_an_old_master_has_a_finding(read_only, code):
-    servers = master(M), master(R1, read_only=read_only, is_downtimed=True, downtime_reason=REBUILDING)
+    servers = (
+        master(M),
+        master(R1, read_only=read_only, is_downtimed=True, downtime_kind=DowntimeKind.REBUILD),
+    )
     assert (code, R1) in codes(verdict(*servers, deposed=[R1]))
     assert not verdict(*servers, deposed=[R1], recoveries=running("rebuild", R1))
 
@@ -106,7 +109,7 @@ def test_all_obstacles_to_a_rebuild_are_named_at_once():
         (Feature.CLONE, "BACKUP_ADMIN"),
     )
     bare = {"lacks_clone_plugin": True, "missing_feature_privileges": lacking, "account": "`orc`@`%`"}
-    old = master(R1, read_only=True, is_downtimed=True, downtime_reason=REBUILDING, **bare)
+    old = master(R1, read_only=True, is_downtimed=True, downtime_kind=DowntimeKind.REBUILD, **bare)
     remedy = verdict(master(M, **bare), old, deposed=[R1])[0].remedy
     assert "set ReplicationCredentialsQuery" in remedy
     assert remedy.count("INSTALL PLUGIN clone") == 2

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from services.analysis import AnalysisPolicy
+from services.model.downtime_kinds import DowntimeKind
 from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import CheckOutcome
-from services.model.topology.aliases import REBUILDING
 from tests.unit.analysis.builders import (
     APPLIER_STOPPED,
     CANNOT_CONNECT,
@@ -65,7 +65,7 @@ def test_a_read_only_master_names_the_command_that_makes_it_writable(source: str
 @pytest.mark.parametrize("state", [LOST, {"read_only": True}], ids=["restarting", "copying"])
 def test_a_server_that_is_being_rebuilt_is_not_a_failed_master(state: dict[str, Any]) -> None:
     policy = AnalysisPolicy(durability=lambda _name, _alias: DurabilityPolicy(name="lossless"))
-    rebuilding = {"is_downtimed": True, "downtime_reason": REBUILDING}
+    rebuilding = {"is_downtimed": True, "downtime_kind": DowntimeKind.REBUILD}
     assert findings(server("a", "", state), policy=policy)
     (entry,) = findings(server("a", "", state, rebuilding), policy=policy)
     assert (entry.analysis.value, entry.text) == ("NoProblem", "LostReplicaStructureWarning")

@@ -6,8 +6,8 @@ import pytest
 
 from services.analysis.readers import ReaderTracker, ReadState
 from services.model.coordinates import BinlogCoordinates
+from services.model.downtime_kinds import DowntimeKind
 from services.model.instance import CheckOutcome, ThreadState
-from services.model.topology.aliases import REBUILDING
 from tests.unit.api.memory_node import NOW, R1, R2, M, master, replica, snapshot
 
 STOPPED = {"receiver_state": ThreadState.STOPPED}
@@ -47,7 +47,7 @@ def test_readers_keep_serving_while_their_master_is_down(poll):
 
 
 def test_a_rebuilding_server_stops_serving_at_once_and_returns_when_caught_up(poll):
-    assert poll({"is_downtimed": True, "downtime_reason": REBUILDING}) == {R2}
+    assert poll({"is_downtimed": True, "downtime_kind": DowntimeKind.REBUILD}) == {R2}
     behind = {"exec_coordinates": BinlogCoordinates("binlog.000002", 4), "executed_gtid_set": "", **lag(0)}
     assert poll(behind) == poll(behind) == {R2}
     assert poll() == {R1, R2}

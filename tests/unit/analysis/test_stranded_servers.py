@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from services.model.downtime_kinds import LOST_IN_RECOVERY, DowntimeKind
 from services.model.instance import CheckOutcome, Instance
 from services.model.records.cluster_record import Baseline, ClusterRecord, Member, Place, Role, WriteState
 from services.model.records.durability_record import DurabilityRecord, Protection
-from services.model.topology.aliases import LOST_IN_RECOVERY, REBUILDING
 from services.model.topology.tree import ClusterIdentity
 from tests.unit.analysis.builders import APPLIER_STOPPED, LOST, RECEIVER_STOPPED, findings, key, server
 from tests.unit.planning.builders import LOSSLESS
@@ -93,7 +93,7 @@ def test_the_advice_handles_a_servers_replicas_before_rebuilding_it(has: str, fi
 
 @pytest.mark.parametrize("state", [{"read_only": True}, LOST])
 def test_the_target_of_a_failed_rebuild_is_a_finding(state: dict[str, Any]) -> None:
-    target = server("a", "", state, is_downtimed=True, downtime_reason=REBUILDING)
+    target = server("a", "", state, is_downtimed=True, downtime_kind=DowntimeKind.REBUILD)
     assert _commands("a", _master(), server("b", "m"), target) == ["operations", _REBUILD]
 
 

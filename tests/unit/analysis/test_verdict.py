@@ -9,6 +9,7 @@ import pytest
 from services.analysis import AnalysisCode as Code
 from services.analysis.catalog import CATALOG, POLL_TRIGGERS, Severity, severity_of
 from services.analysis.rules import apply_rules
+from services.model.downtime_kinds import LOST_IN_RECOVERY, DowntimeKind
 from services.model.instance import CheckOutcome, Observation, ThreadState
 from services.model.keys import InstanceKey
 from services.model.quoted_statements import without_passwords
@@ -22,7 +23,6 @@ from services.model.records.cluster_record import (
 )
 from services.model.records.registrations import RecoveriesDisabled
 from services.model.reported_replica import ReportedReplica
-from services.model.topology.aliases import LOST_IN_RECOVERY
 from services.node import finding_log
 from services.recovery.failover.outlook import RecoveryBlockers
 from tests.support.findings import commands_in
@@ -286,7 +286,7 @@ async def test_lossy_semi_sync_is_logged_until_it_is_fixed(monkeypatch):
 def test_a_server_that_is_being_added_raises_nothing_until_its_rebuild_fails():
     empty = master(M, read_only=True, executed_gtid_set="")
     assert not verdict(empty)
-    copying = replace(empty, is_downtimed=True, downtime_reason="rebuild-incomplete", **DOWN)
+    copying = replace(empty, is_downtimed=True, downtime_kind=DowntimeKind.REBUILD, **DOWN)
     (rebuild,) = running("rebuild", M)
     elsewhere = replace(rebuild, analysis_entry=replace(rebuild.analysis_entry, cluster_id="other/1"))
     assert not verdict(copying, recoveries=(elsewhere,))

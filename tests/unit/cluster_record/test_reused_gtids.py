@@ -6,11 +6,11 @@ import pytest
 
 from services.cluster_record.reused_gtids import update_orphaned_gtids
 from services.cluster_record.stored_format import decode_record, encode_record
+from services.model.downtime_kinds import DowntimeKind
 from services.model.gtid import GtidSet
 from services.model.identity import identity_of
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.rejoin_state import rejoin_advice
-from services.model.topology.aliases import REBUILDING
 from services.planning.frozen_cluster import FrozenCluster
 from services.planning.rejoin.delete_evidence import (
     gtids_reused_since_restore,
@@ -99,7 +99,7 @@ def test_a_rebuild_clears_the_record_of_reused_gtids():
     site = site_with_restored_master()
     site.set("m", "m:1-9", read_only=False)
     member = site["m"].cluster_record.member(key("a"))
-    server = replace(site["a"], downtime_reason=REBUILDING)
+    server = replace(site["a"], downtime_kind=DowntimeKind.REBUILD)
     assert not update_orphaned_gtids(member, server, site["m"], (), has_lost=False).orphaned_gtids
 
 

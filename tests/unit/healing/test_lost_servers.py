@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from services.healing.lost_servers import find_former_cluster
-from services.model.topology.aliases import LOST_IN_RECOVERY
+from services.model.downtime_kinds import LOST_IN_RECOVERY
 from services.store.clusters import StoredCluster
 from services.store.store import Store
 from tests.unit.analysis.builders import RECEIVER_STOPPED, key, server

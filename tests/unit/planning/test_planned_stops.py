@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from services.model.durability_policy import STOPPING, DurabilityPolicy
+from services.model.downtime_kinds import DowntimeKind
+from services.model.durability_policy import DurabilityPolicy
 from services.model.instance import ThreadState
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.planning.semi_sync.policy_changes import due_plans
@@ -18,7 +19,7 @@ MASTER = master(
     **LOSSLESS, semi_sync_master_clients=1, durability=RECORD, started_at=1000, uptime_seconds=900
 )
 STAYING = acknowledging("a", receiver_state=ThreadState.RUNNING, semi_sync_replica_status=True)
-LEAVING = replace(STAYING, is_downtimed=True, downtime_reason=f"rolling-restart 1{STOPPING}")
+LEAVING = replace(STAYING, is_downtimed=True, downtime_kind=DowntimeKind.STOP)
 
 
 def plans(*servers, policy=CONTINUE):
@@ -34,7 +35,10 @@ def test_the_master_is_recorded_as_unprotected_before_semi_sync_is_weakened():
 def test_block_a_pause_and_an_ordinary_downtime_keep_the_protection():
     assert plans(MASTER, LEAVING, policy=replace(CONTINUE, may_continue=False)) == []
     assert plans(MASTER, LEAVING, policy=replace(CONTINUE, is_paused=True)) == []
-    assert plans(MASTER, replace(LEAVING, downtime_reason="rolling-restart 1")) == []
+    assert plans(MASTER, replace(LEAVING, downtime_kind=DowntimeKind.RESTART)) == []
+    assert (
+        plans(MASTER, replace(STAYING, is_downtimed=True, downtime_reason="mysqld upgrade (stopping)")) == []
+    )
 
 
 def test_another_replica_takes_over_instead_even_if_it_lags():

@@ -9,13 +9,13 @@ from dataclasses import replace
 import pytest
 
 from services.model.coordinates import BinlogCoordinates
+from services.model.downtime_kinds import DowntimeKind
 from services.model.gtid import GtidSet
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.departure import Departure, DepartureCause, Position
 from services.model.records.durability_record import DurabilityRecord, Protection
 from services.model.reported_replica import ReportedReplica
-from services.model.topology.aliases import REBUILDING
 from services.planning.compatibility import ReplicationPolicy
 from services.planning.eligibility import PromotionPolicy, promotion_bans
 from services.planning.frozen_cluster import FrozenCluster
@@ -126,7 +126,7 @@ def test_a_server_with_an_incomplete_copy_is_not_promoted_even_by_force():
 
 
 def test_the_promotion_ban_of_a_failed_rebuild_names_the_commands_that_lift_it():
-    failed = running("a", is_downtimed=True, downtime_reason=REBUILDING)
+    failed = running("a", is_downtimed=True, downtime_kind=DowntimeKind.REBUILD)
     (untagged,) = promotion_bans(master(), failed, PromotionPolicy(), "")
     (tagged,) = promotion_bans(master(), replace(failed, has_incomplete_copy=True), PromotionPolicy(), "")
     assert "-c end-downtime -i a:3306" in untagged and "untag" not in untagged

@@ -5,17 +5,17 @@ from dataclasses import replace
 import pytest
 
 from services.analysis.stranded_servers import lost_replica_warning
+from services.model.downtime_kinds import DowntimeKind
 from services.model.instance import ThreadState
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.rejoin_state import rejoin_advice, why_gtid_state_incomplete
-from services.model.topology.aliases import REBUILDING
 from services.planning.rejoin.rebuild import is_master_again
 from services.planning.step_options import RepointOptions
 from tests.unit.planning import builders
 from tests.unit.planning.builders import LOSSLESS, key, transactions
 from tests.unit.planning.recorded_site import BOOTED, Site
 
-UNFINISHED = {"is_downtimed": True, "downtime_reason": REBUILDING}
+UNFINISHED = {"is_downtimed": True, "downtime_kind": DowntimeKind.REBUILD}
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,7 @@ from services.model.durability_policy import UNMANAGED, DurabilityPolicy
 from services.model.instance import CheckOutcome, ThreadState
 from services.model.raised_limits import (
     MAX_INCREASE,
-    format_limits,
     next_max_connections,
-    parse_limits,
     with_value,
 )
 from services.model.records.cluster_record import ClusterRecord, Member, Role
@@ -106,11 +104,10 @@ def test_a_master_whose_polls_fail_because_of_the_wait_is_still_served():
     assert [step.kind for step in due_reconnects(pool, (pool,), POLICY)] == [StepKind.WIDEN_THREAD_POOL]
 
 
-def test_the_increase_doubles_up_to_its_bound_and_survives_in_the_tag():
+def test_the_increase_doubles_up_to_its_bound():
     limit, values = None, [151]
     while (wanted := next_max_connections(limit, values[-1], is_contested=True)) > values[-1]:
-        tag = format_limits({"max_connections": with_value(limit, values[-1], wanted)})
-        limit = parse_limits(tag)["max_connections"]
+        limit = with_value(limit, values[-1], wanted)
         values.append(wanted)
     assert values == [151, 161, 171, 191, 231, 311, 471, 151 + MAX_INCREASE]
     assert limit.original == 151
@@ -122,12 +119,8 @@ def test_a_value_that_a_person_has_set_becomes_the_original():
     assert with_value(limit, 500, 510).original == 500
 
 
-def test_a_tag_cannot_name_another_variable():
-    assert parse_limits("read_only=1>0>0 max_connections=x") == {}
-
-
 def test_limits_are_restored_only_once_commits_flow():
-    raised = replace(WAITING, raised_limits="max_connections=151>151>161")
+    raised = replace(WAITING, has_raised_limits=True)
     assert not list(limit_restorations([raised]))
     assert [step.instance for step in limit_restorations([replace(raised, commit_wait=None)])] == [key("m")]
 

@@ -13,10 +13,11 @@ from services.config import Settings, from_mapping
 from services.model.advice import Advice
 from services.model.advice_kinds import AdviceKind
 from services.model.coordinates import BinlogCoordinates
+from services.model.downtime_kinds import LOST_IN_RECOVERY
 from services.model.instance import CheckOutcome, Instance, ThreadState
 from services.model.keys import NO_KEY
 from services.model.records.recoveries import NOT_MASTER_RECOVERY, OPERATION, AnalysisEntry, Recovery
-from services.model.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, Topology, TreePolicy, derive
+from services.model.topology.tree import ClusterIdentity, Topology, TreePolicy, derive
 from services.planning.plan import FailoverPlan, Refusal
 from services.planning.step_kinds import StepKind
 from services.recovery.failover import outlooks as outlooks_module

@@ -11,10 +11,10 @@ from services.analysis.no_recovery_reasons import downtimed
 from services.changes.cluster_view import ClusterView
 from services.config import from_mapping
 from services.model.coordinates import BinlogCoordinates
+from services.model.downtime_kinds import LOST_IN_RECOVERY
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.records.registrations import RecoveriesDisabled
-from services.model.topology.tree import LOST_IN_RECOVERY
 from services.recovery import preconditions as module
 from services.recovery.preconditions import Preconditions
 from tests.support.clock import FakeClock

@@ -17,8 +17,9 @@ from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError
 from services.config import settings_for_demo
 from services.host.times import utc_now
+from services.model.downtime_kinds import LOST_IN_RECOVERY
 from services.model.instance import CheckOutcome, Instance, ThreadState
-from services.model.topology.tree import LOST_IN_RECOVERY, ClusterIdentity, TreePolicy, derive
+from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
 from services.recovery.coordinator import Coordinator
 from services.registrations.own_downtimes import begin_downtime
 from services.store.recoveries import RecoveryFilter
