@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Any
 
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.terminal import SetupError, say
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.dialect import dialect_for, modern_columns
+from services.mysql.channels.replica_status import ReplicaStatus
+from services.mysql.dialect import dialect_for
 
 LIMIT_SECONDS = 600.0
 _QUIET_SECONDS = 5.0
@@ -46,15 +46,14 @@ class Waits:
         def is_reached() -> bool:
             status = self._status(key)
             _raise_if_failed(key, status)
-            applied = BinlogCoordinates(status["Relay_Source_Log_File"], int(status["Exec_Source_Log_Pos"]))
-            return status["Replica_IO_Running"] == "Yes" and not applied.is_empty and applied >= target
+            return status.is_receiving and not status.applied.is_empty and status.applied >= target
 
         self._until(is_reached, f"{key} to catch up with {source.key}")
 
     def for_receiver(self, key: InstanceKey) -> None:
         def is_connected() -> bool:
             _raise_if_failed(key, status := self._status(key))
-            return bool(status["Replica_IO_Running"] == "Yes")
+            return status.is_receiving
 
         self._until(is_connected, f"{key} to reconnect")
 
@@ -62,15 +61,15 @@ class Waits:
         def is_applied() -> bool:
             status = self._status(key)
             (row,) = self._admin.read(key, "SELECT @@gtid_slave_pos AS applied")  # the column has local GTIDs
-            return set(status["Gtid_IO_Pos"].split(",")) - {""} <= set(row["applied"].split(","))
+            return set(status.retrieved.split(",")) - {""} <= set(row["applied"].split(","))
 
         self._until(is_applied, f"{key} to apply its relay log")
 
-    def _status(self, key: InstanceKey) -> dict[str, Any]:
+    def _status(self, key: InstanceKey) -> ReplicaStatus:
         rows = self._admin.read(key, dialect_for(self._servers[key].version).channels)
         if not rows:
             raise SetupError(f"{key} is no longer a replica, so the plan is outdated")
-        return modern_columns(rows[0])
+        return ReplicaStatus.of(rows[0])
 
     def _until(self, condition: Callable[[], bool], what: str) -> None:
         began, is_announced = time.monotonic(), False
@@ -84,13 +83,13 @@ class Waits:
             time.sleep(_PAUSE_SECONDS if waited < _QUIET_SECONDS else 1)
 
 
-def _raise_if_failed(key: InstanceKey, status: dict[str, Any]) -> None:
+def _raise_if_failed(key: InstanceKey, status: ReplicaStatus) -> None:
     """The SQL thread's message is left out, because it quotes the statement."""
-    if status["Replica_IO_Running"] != "Yes" and status["Last_IO_Errno"]:
+    if not status.is_receiving and status.io_errno:
         raise SetupError(
-            f"{key} cannot receive from its source ({status['Last_IO_Error']}): repair that now, as commits "
+            f"{key} cannot receive from its source ({status.io_error}): repair that now, as commits "
             "may be waiting for it"
         )
-    if "No" in (status["Replica_IO_Running"], status["Replica_SQL_Running"]):
-        why = f" with error {status['Last_SQL_Errno']}" if status["Last_SQL_Errno"] else ""
+    if status.is_receiver_stopped or not status.is_applying:
+        why = f" with error {status.sql_errno}" if status.sql_errno else ""
         raise SetupError(f"replication on {key} has stopped{why}: repair it")

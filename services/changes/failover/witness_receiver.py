@@ -13,7 +13,7 @@ from services.changes.steps.relay_logs import channel_of, start_would_discard
 from services.model.channel import NETWORK_ERRNOS
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import NO_STATUS, Receiver
 from services.mysql.errors import StatementError
 from services.mysql.polling.channels_from_rows import apply_replica_status
 from services.mysql.session import FencedSession
@@ -116,23 +116,23 @@ async def watch(session: FencedSession, wait_seconds: float, *, was_restarted: b
     key, deadline = session.key, time.monotonic() + wait_seconds
     connects_now = was_restarted
     while True:
-        channel: Row = await channel_of(session) or {}
-        state, errno = str(channel.get("Replica_IO_Running", "")), int(str(channel.get("Last_IO_Errno") or 0))
-        if state == "Yes":
+        channel = await channel_of(session) or NO_STATUS
+        state, errno = channel.receiver, channel.io_errno
+        if state is Receiver.RUNNING:
             return Report(WitnessVerdict.ALIVE, f"{key} is connected to the master")
         if errno:
             # Without a restart, the error may be old.
             answered = WitnessVerdict.ALIVE if was_restarted else WitnessVerdict.UNKNOWN
             found = WitnessVerdict.DEAD if errno in NETWORK_ERRNOS else answered
-            text = f"{key} could not connect: {channel['Last_IO_Error']!r} [{errno}]"
+            text = f"{key} could not connect: {channel.io_error!r} [{errno}]"
             return Report(found, text, is_refused=found is WitnessVerdict.ALIVE)
-        if state == "Preparing" and connects_now:
+        if state is Receiver.PREPARING and connects_now:
             return Report(WitnessVerdict.ALIVE, f"{key} logged in to the master")
-        if state not in ("Connecting", "Preparing"):
+        if state is Receiver.STOPPED:
             return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: its IO thread was stopped")
-        connects_now = connects_now or state == "Connecting"
+        connects_now = connects_now or state is Receiver.CONNECTING
         if time.monotonic() > deadline:
-            if state == "Preparing":
+            if state is Receiver.PREPARING:
                 why = "it logged in earlier, but has not received any events yet"
                 return Report(WitnessVerdict.UNKNOWN, f"{key} gives no evidence: {why}")
             return Report(WitnessVerdict.DEAD, f"{key} could not connect within {wait_seconds:g} s")

@@ -159,7 +159,7 @@ async def start_without_delay(step: Step, env: Environment, session: FencedSessi
     """Make a stopped or delayed replica apply its relay log immediately. Its IO thread must be stopped."""
     await env.sessions.stopped(step.instance)
     dialect, channel, number = session.dialect, await channel_of(session), str(step.number)
-    is_delayed = channel is not None and int(channel.get("SQL_Delay") or 0) > 0
+    is_delayed = channel is not None and channel.delay_seconds > 0
     if dialect.mariadb and (is_delayed or await start_would_discard(session)):
         await stop_both_threads(step, env, session)
         await _change_keeping_relay_log(step, session, {"DELAY": "0"})
@@ -174,7 +174,7 @@ async def _change_keeping_relay_log(step: Step, session: FencedSession, options:
     channel = await channel_of(session)
     if channel is None:
         return
-    if str(channel["Source_Log_File"]).endswith(INNODB_BINLOG_SUFFIX):
+    if channel.received.log_file.endswith(INNODB_BINLOG_SUFFIX):
         raise StepFailedError(
             step, "its relay log cannot be kept: binlog_storage_engine = innodb has no positions"
         )

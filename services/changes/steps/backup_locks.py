@@ -70,7 +70,7 @@ async def _refuses_to_stop(session: FencedSession) -> bool:
 async def disconnect_channel(step: Step, session: FencedSession, known: ChannelState) -> None:
     """Keep a channel that cannot be removed from receiving anything, even after a restart."""
     assert known.status is not None
-    host, port = str(known.status["Source_Host"]), int(known.status["Source_Port"])
+    source = known.status.source
     await session.act(session.dialect.stop_receiver, step=str(step.number))
-    if not InstanceKey(host, port).is_detached:
-        await change_source(step, session, InstanceKey(f"//{host}", port), known=known)
+    if not source.is_detached:
+        await change_source(step, session, InstanceKey(f"//{source.hostname}", source.port), known=known)

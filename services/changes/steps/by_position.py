@@ -15,11 +15,9 @@ from services.changes.steps.applier_progress import Progress
 from services.changes.steps.appliers import stop_both_threads
 from services.changes.steps.relay_logs import (
     channel_of,
-    executed_position,
-    is_applier_behind,
     search_relay_log,
 )
-from services.model.quoted_statements import without_passwords
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.connection import Row
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -38,16 +36,15 @@ async def wait_relay_log_executed(step: Step, env: Environment, session: FencedS
         channel = await channel_of(session)
         if channel is None:
             raise StepFailedError(step, "it no longer has a replication channel")
-        if int(channel["Last_SQL_Errno"]):
-            why = without_passwords(str(channel["Last_SQL_Error"]))
-            raise NoProgressError(step, f"its SQL thread stopped with {why!r}")
-        if channel["Replica_SQL_Running"] != "Yes" and not started:
+        if channel.sql_errno:
+            raise NoProgressError(step, f"its SQL thread stopped with {channel.sql_error!r}")
+        if not channel.is_applying and not started:
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True
-        if not is_applier_behind(channel):
+        if not channel.is_applier_behind:
             return
         now = time.monotonic()
-        applied = f"{executed_position(channel)} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
+        applied = f"{channel.applied} {channel.relay}"
         if applied != last:
             last, progress_at = applied, now
         elif now - progress_at > _SETTLE_SECONDS and not await _has_unapplied(session, channel):
@@ -69,22 +66,25 @@ async def check_binlog_end(step: Step, session: FencedSession) -> None:
         )
 
 
-async def stop_for_position(step: Step, env: Environment, session: FencedSession, channel: Row) -> None:
+async def stop_for_position(
+    step: Step, env: Environment, session: FencedSession, channel: ReplicaStatus
+) -> None:
     """Stop replication for a move to ``step.place``, and check that the executed position is as planned."""
-    if channel["Replica_IO_Running"] != "No":
+    if not channel.is_receiver_stopped:
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         channel = await channel_of(session) or channel
     expected = step.options_as(RepointOptions).expected_position
-    if expected and (is_applier_behind(channel) or executed_position(channel) != expected):
-        at = executed_position(channel)
-        raise StepFailedError(step, f"it is at {at}, but its new position is only valid from {expected}")
-    if is_applier_behind(channel):
+    if expected and (channel.is_applier_behind or str(channel.applied) != expected):
+        raise StepFailedError(
+            step, f"it is at {channel.applied}, but its new position is only valid from {expected}"
+        )
+    if channel.is_applier_behind:
         # The next transaction would wait forever for the incomplete one. With both threads stopped, the
         # CHANGE discards the relay log.
         await stop_both_threads(step, env, session)
 
 
-async def _has_unapplied(session: FencedSession, channel: Row) -> bool:
+async def _has_unapplied(session: FencedSession, channel: ReplicaStatus) -> bool:
     """Return whether the relay log holds a complete, unapplied transaction. Return True if unknown."""
     ends = await search_relay_log(session, channel, _ends_transaction)
     return ends is None or bool(ends)

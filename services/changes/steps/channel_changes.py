@@ -19,10 +19,11 @@ from services.changes.steps.channel_settings import (
     start_statements,
 )
 from services.changes.steps.gap_check import check_past_gap
-from services.changes.steps.relay_logs import channel_of, replicates_by_gtid
+from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.replication_account import NO_ACCOUNT
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_text
@@ -58,7 +59,7 @@ async def use_gtid(step: Step, env: Environment) -> None:
     if session.dialect.mariadb and session.several_sources:
         raise StepFailedError(step, "it has several sources, which share one GTID position on MariaDB")
     async with _paused(step, env, session, _BOTH) as channel:
-        if replicates_by_gtid(session, channel):
+        if channel.uses_gtid:
             return
         if session.dialect.mariadb:
             place = quoted_text(await _gtid_position(step, env, channel))
@@ -70,11 +71,11 @@ async def resume_gtid(step: Step, env: Environment) -> None:
     """Undo a brief `use_position` without the source's help: both flavours track GTIDs in either mode."""
     session = await env.sessions.on(step.instance)
     async with _paused(step, env, session, _BOTH) as channel:
-        if not replicates_by_gtid(session, channel):
+        if not channel.uses_gtid:
             await change_channel(step, session, session.dialect.by_gtid)
 
 
-async def _gtid_position(step: Step, env: Environment, channel: Row) -> str:
+async def _gtid_position(step: Step, env: Environment, channel: ReplicaStatus) -> str:
     """Ask a MariaDB source for the GTID position that matches the replica's executed file and position."""
     source = await env.sessions.on(step.source)
     file, position = at_executed_position(channel).values()
@@ -88,7 +89,7 @@ async def _gtid_position(step: Step, env: Environment, channel: Row) -> str:
 async def use_position(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     async with _paused(step, env, session, _BOTH) as channel:
-        if replicates_by_gtid(session, channel):
+        if channel.uses_gtid:
             off = {"USE_GTID": "no"} if session.dialect.mariadb else {"AUTO_POSITION": "0"}
             await change_channel(step, session, off | at_executed_position(channel))
 
@@ -98,10 +99,10 @@ async def reattach(step: Step, env: Environment) -> None:
     """Restore the source of a detached replica. Do not wait for it to connect: the source may be down."""
     session = await env.sessions.on(step.instance)
     async with _paused(step, env, session, _RECEIVER) as channel:
-        if str(channel["Source_Host"]).startswith("//"):
+        if channel.source.hostname.startswith("//"):
             await check_past_gap(step, env, session)
             # Without GTID, changing the host resets the position.
-            position = {} if replicates_by_gtid(session, channel) else at_executed_position(channel)
+            position = {} if channel.uses_gtid else at_executed_position(channel)
             await change_source(step, session, step.source, position)
 
 
@@ -113,13 +114,13 @@ async def _paused(step: Step, env: Environment, session: FencedSession, stops: s
         raise StepFailedError(step, "it is not a replica")
     dialect, number = session.dialect, str(step.number)
     try:
-        if not dialect.mariadb and stops == _APPLIER and channel["Replica_IO_Running"] != "No":
+        if not dialect.mariadb and stops == _APPLIER and not channel.is_receiver_stopped:
             await session.act(dialect.stop_applier, step=number, timeout=env.timing.stop)
-        elif not dialect.mariadb and stops == _RECEIVER and channel["Replica_SQL_Running"] == "Yes":
+        elif not dialect.mariadb and stops == _RECEIVER and channel.is_applying:
             await session.act(dialect.stop_receiver, step=number, timeout=env.timing.stop)
         else:
             # A stopped SQL thread is not started if the source can send the relay log again.
-            if channel["Replica_SQL_Running"] == "Yes" or await why_relay_log_needed(env, session):
+            if channel.is_applying or await why_relay_log_needed(env, session):
                 await apply_relay_log(step, env)
             await session.act(dialect.stop_replica, step=number, timeout=env.timing.stop)
         yield await channel_of(session) or channel

@@ -17,11 +17,11 @@ from services.model.keys import InstanceKey
 from services.model.semi_sync_names import SemiSyncNames
 from services.model.transactions import TransactionSet
 from services.mysql.channels.channel_options import CHANNEL_OPTIONS, parse_channel_options
+from services.mysql.channels.replica_status import NO_STATUS, ReplicaStatus, select_status
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
 from services.mysql.errors import StatementError, secret_statement
 from services.mysql.literals import quoted_file, quoted_text
-from services.mysql.polling.channels_from_rows import default_channel
 from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -39,8 +39,8 @@ _PUBLIC_KEY_COLUMNS = frozenset({"Get_Source_public_key", "GET_PUBLIC_KEY"})
 
 @dataclass(frozen=True, slots=True)
 class ChannelState:
-    status: Row | None
-    """The channel's status row, or None if the channel does not exist."""
+    status: ReplicaStatus | None
+    """The channel's status, or None if the channel does not exist."""
     executed: TransactionSet
     settings: Mapping[str, str]
     """The settings that the server reports, by column name. Excludes the source address and the password."""
@@ -63,8 +63,12 @@ async def read_channel(session: FencedSession, semi_sync: SemiSyncNames | None =
     channels, (row,), *tables = await _read_accessible_tables(
         session, f"SELECT {session.dialect.executed} AS executed, {enabled} AS semi_sync"
     )
-    status = default_channel(channels, name if session.dialect.mariadb else session.dialect.channel)
-    shown = {column: value for column, value in (status or {}).items() if _SETTING_COLUMNS.fullmatch(column)}
+    status = select_status(channels, name if session.dialect.mariadb else session.dialect.channel)
+    shown = {
+        column: value
+        for column, value in (status or NO_STATUS).columns.items()
+        if _SETTING_COLUMNS.fullmatch(column)
+    }
     for extra in (modern_columns(row) for table in tables for row in table if row["CHANNEL_NAME"] == name):
         shown |= {column: value for column, value in extra.items() if column not in _IDENTITY_COLUMNS}
     settings = {column: "" if value is None else str(value) for column, value in shown.items()}
@@ -98,17 +102,15 @@ async def change_source(
     try:
         await change_channel(step, session, stated, then=then)
     except StatementError as error:
-        status = known.status or {}
-        gtid_mode = str(status.get("Using_Gtid", "No"))
-        uses_gtid = gtid_mode != "No" or str(status.get("Auto_Position")) == "1"
-        if error.errno not in UNREADABLE_CHANNEL or not uses_gtid:
+        status = known.status or NO_STATUS
+        if error.errno not in UNREADABLE_CHANNEL or not status.uses_gtid:
             raise
         # A channel whose relay log is missing, as after a restore, is unusable until it is reset. That keeps
         # the account and the GTID position, and changing a stopped channel discards its relay log anyway.
         await session.act(session.dialect.reset_replica, step=str(step.number))
-        cleared = {"DELAY": str(int(status["SQL_Delay"]))}
+        cleared = {"DELAY": str(status.delay_seconds)}
         if session.dialect.mariadb:
-            cleared["USE_GTID"] = gtid_mode
+            cleared["USE_GTID"] = status.gtid_mode
         await change_channel(step, session, cleared | stated, then=then)
 
 
@@ -126,8 +128,8 @@ def at_position(file: object, position: int | str) -> dict[str, str]:
     return {"LOG_FILE": quoted_file(str(file)), "LOG_POS": str(int(position))}
 
 
-def at_executed_position(channel: Row) -> dict[str, str]:
-    return at_position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"])
+def at_executed_position(channel: ReplicaStatus) -> dict[str, str]:
+    return at_position(channel.applied.log_file, channel.applied.log_pos)
 
 
 def start_statements(session: FencedSession, *, receiver: bool, applier: bool) -> tuple[str, ...]:

@@ -17,17 +17,14 @@ from services.changes.steps.reconnects import expecting_reconnect, retry_at_full
 from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
-    is_applier_behind,
     parse_set,
-    replicates_by_gtid,
-    retrieved_by,
     start_would_discard,
 )
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.changes.steps.source_names import source_of
 from services.model.advice import Command
 from services.model.quoted_statements import without_passwords
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import NO_STATUS, ReplicaStatus
 from services.mysql.errors import StatementError
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
@@ -47,7 +44,6 @@ _STEADY_SECONDS = 0.2
 """An IO thread fetches the first events, or is rejected by its source, within this time."""
 _REJECTION_SECONDS = 0.1
 """A source that rejects a replica after its login does so within this time."""
-_THREADS = ("Replica_IO_Running", "Replica_SQL_Running")
 _FLUSH_SECONDS = 10.0
 _SOURCE_SIDE = ("rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled")
 _REPLICA_SIDE = ("rpl_semi_sync_replica_enabled", "rpl_semi_sync_slave_enabled")
@@ -111,7 +107,7 @@ async def start_replication(step: Step, env: Environment) -> None:
             step, f"{error}; if its relay log is missing, reset the channel with `{command}`, then start it"
         ) from None
     if step.threads is Threads.APPLIER:  # a failover may be waiting for this operation to end
-        await _wait_running(step, env, session, "Replica_SQL_Running")
+        await _wait_running(step, env, session, Threads.APPLIER)
     else:
         await wait_until_steady(step, env, session)
 
@@ -120,40 +116,46 @@ async def wait_until_steady(
     step: Step, env: Environment, session: FencedSession, connect_seconds: float = _RUNNING_SECONDS
 ) -> None:
     """Wait until both threads run, and fail if one stops again at once, as at a transaction that failed."""
-    await _wait_running(step, env, session, *_THREADS, seconds=connect_seconds)
+    await _wait_running(step, env, session, Threads.BOTH, seconds=connect_seconds)
     began, backoff = time.monotonic(), env.timing.polling()
     while (waited := time.monotonic() - began) < _RUNNING_SECONDS:
         await asyncio.sleep(backoff.next())
         channel, executed = await channel_and_executed(session)
-        if channel is None or any(channel[thread] == "No" for thread in _THREADS):
-            raise _not_running(step, channel)
-        has_work = parse_set(session, retrieved_by(channel)) - executed or (
-            not replicates_by_gtid(session, channel) and is_applier_behind(channel)
+        if channel is None or channel.is_receiver_stopped or not channel.is_applying:
+            raise _not_running(step, channel or NO_STATUS)
+        has_work = parse_set(session, channel.retrieved) - executed or (
+            not channel.uses_gtid and channel.is_applier_behind
         )
-        if waited > _STEADY_SECONDS and (not has_work or int(channel["SQL_Delay"])):
+        if waited > _STEADY_SECONDS and (not has_work or channel.delay_seconds):
             return
 
 
 async def _wait_running(
-    step: Step, env: Environment, session: FencedSession, *threads: str, seconds: float = _RUNNING_SECONDS
+    step: Step,
+    env: Environment,
+    session: FencedSession,
+    threads: Threads,
+    *,
+    seconds: float = _RUNNING_SECONDS,
 ) -> None:
     deadline, backoff = time.monotonic() + seconds, env.timing.polling()
     while not _are_running(channel := await channel_of(session), threads):
         if time.monotonic() > deadline:
-            raise _not_running(step, channel)
+            raise _not_running(step, channel or NO_STATUS)
         await retry_at_full_source(step, env, session, channel)
         await asyncio.sleep(backoff.next())
 
 
-def _not_running(step: Step, channel: Row | None) -> StepFailedError:
-    error = (channel or {}).get("Last_IO_Error") or (channel or {}).get("Last_SQL_Error")
-    applies = " (its SQL thread runs)" if _are_running(channel, ("Replica_SQL_Running",)) else ""
-    why = without_passwords(str(error or "it has not connected yet"))
+def _not_running(step: Step, channel: ReplicaStatus) -> StepFailedError:
+    why = without_passwords(channel.io_error) or channel.sql_error or "it has not connected yet"
+    applies = " (its SQL thread runs)" if channel.is_applying else ""
     return StepFailedError(step, f"Replication not running: {why}{applies}")
 
 
-def _are_running(channel: Row | None, threads: tuple[str, ...]) -> bool:
-    return channel is not None and all(channel[thread] == "Yes" for thread in threads)
+def _are_running(channel: ReplicaStatus | None, threads: Threads) -> bool:
+    if channel is None or (threads.has_receiver and not channel.is_receiving):
+        return False
+    return channel.is_applying or not threads.has_applier
 
 
 @implements(StepKind.STOP_REPLICATION)
@@ -172,16 +174,16 @@ async def restart_receiver(step: Step, env: Environment) -> None:
     if channel is None:
         return
     await check_no_waiting_stop(step, session)
-    if dialect.mariadb and channel.get("Using_Gtid") != "No" and channel["Replica_SQL_Running"] != "Yes":
+    if dialect.mariadb and channel.uses_gtid and not channel.is_applying:
         lost = await why_relay_log_needed(env, session)
         if lost:
             raise StepFailedError(step, f"restarting its IO thread would discard its relay log, and {lost}")
     await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     await session.act(dialect.start_receiver, step=str(step.number), timeout=env.timing.stop)
     async with expecting_reconnect(step, env):
-        await _wait_running(step, env, session, "Replica_IO_Running")
+        await _wait_running(step, env, session, Threads.RECEIVER)
         await asyncio.sleep(_REJECTION_SECONDS)
-        await _wait_running(step, env, session, "Replica_IO_Running")
+        await _wait_running(step, env, session, Threads.RECEIVER)
 
 
 @implements(StepKind.RESTART_APPLIER)
@@ -189,7 +191,7 @@ async def restart_applier(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     await session.act(session.dialect.stop_applier, step=str(step.number), timeout=env.timing.stop)
     await session.act(session.dialect.start_applier, step=str(step.number), timeout=env.timing.stop)
-    await _wait_running(step, env, session, "Replica_SQL_Running")
+    await _wait_running(step, env, session, Threads.APPLIER)
 
 
 @implements(StepKind.SET_READ_ONLY)

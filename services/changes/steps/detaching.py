@@ -15,7 +15,7 @@ from services.changes.steps.channel_settings import at_executed_position, change
 from services.changes.steps.relay_logs import channel_of, executed_on, has_backlog
 from services.changes.steps.source_names import source_of
 from services.model.keys import InstanceKey
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -29,13 +29,12 @@ async def detach(step: Step, env: Environment) -> None:
     if channel is None or source_of(channel, env) != step.source:
         return
     await check_no_waiting_stop(step, session)
-    detached, number = InstanceKey(f"//{channel['Source_Host']}", step.source.port), str(step.number)
-    has_auto_position = str(channel.get("Auto_Position", 0)) == "1"
-    applies = channel["Replica_SQL_Running"] == "Yes"
-    if not has_auto_position or not applies:
+    detached, number = InstanceKey(f"//{channel.source.hostname}", step.source.port), str(step.number)
+    applies = channel.is_applying
+    if not channel.has_auto_position or not applies:
         await _check_no_backlog(step, session, channel)
     await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
-    if has_auto_position:
+    if channel.has_auto_position:
         await change_source(step, session, detached, then=[session.dialect.start_receiver])
         return
     channel = await channel_of(session) or channel
@@ -45,13 +44,12 @@ async def detach(step: Step, env: Environment) -> None:
         await session.act(session.dialect.start_receiver, step=number)
         raise
     await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
-    uses_gtid = channel.get("Using_Gtid", "No") != "No"
     # Without GTID, changing the host resets the position.
-    position = {} if uses_gtid else at_executed_position(channel)
+    position = {} if channel.uses_gtid else at_executed_position(channel)
     start = start_statements(session, receiver=True, applier=applies)
     await change_source(step, session, detached, position, then=start)
 
 
-async def _check_no_backlog(step: Step, session: FencedSession, channel: Row) -> None:
+async def _check_no_backlog(step: Step, session: FencedSession, channel: ReplicaStatus) -> None:
     if has_backlog(session, channel, await executed_on(session)):
         raise StepFailedError(step, "detaching it would discard its unapplied relay log")

@@ -13,9 +13,8 @@ from services.changes.steps.applier_progress import Progress
 from services.changes.steps.appliers import start_without_delay
 from services.changes.steps.by_position import wait_relay_log_executed
 from services.changes.steps.public_key import retry_with_public_key
-from services.changes.steps.relay_logs import channel_of, executed_on, parse_set, read_position
+from services.changes.steps.relay_logs import channel_of, executed_on, parse_set
 from services.model.channel import OFFLINE_ERRNOS
-from services.model.quoted_statements import without_passwords
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
@@ -54,13 +53,12 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
         is_fetching = step.kind is StepKind.FETCH_MISSING
         if is_fetching and await retry_with_public_key(step, env, session, channel):
             continue
-        has_failed = channel["Replica_IO_Running"] == "No" and int(channel["Last_IO_Errno"])
-        if is_fetching and (has_failed or int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS):
-            raise StepFailedError(step, f"it cannot read from {step.source}: {channel['Last_IO_Error']!r}")
-        if int(channel["Last_SQL_Errno"]):
-            why = without_passwords(str(channel["Last_SQL_Error"]))
-            raise NoProgressError(step, f"its SQL thread stopped with {why!r}")
-        if channel["Replica_SQL_Running"] != "Yes" and not started:
+        has_failed = channel.is_receiver_stopped and channel.io_errno
+        if is_fetching and (has_failed or channel.io_errno in OFFLINE_ERRNOS):
+            raise StepFailedError(step, f"it cannot read from {step.source}: {channel.io_error!r}")
+        if channel.sql_errno:
+            raise NoProgressError(step, f"its SQL thread stopped with {channel.sql_error!r}")
+        if not channel.is_applying and not started:
             await env.sessions.stopped(step.instance)  # a START waits for a STOP
             await session.act(session.dialect.start_applier, step=str(step.number))
             started = True
@@ -68,10 +66,10 @@ async def wait_executed(step: Step, env: Environment, session: FencedSession) ->
             late = f"it has not applied its relay log after {env.timing.drain_within:g} s"
             setting = " (FailMasterPromotionIfSQLThreadNotUpToDate)" if step.kind is StepKind.DRAIN else ""
             raise NoProgressError(step, late + setting)
-        applied = f"{executed} {channel['Relay_Log_File']}:{channel['Relay_Log_Pos']}"
-        if await progress.has_ended(f"{applied} {read_position(channel)}"):
+        applied = f"{executed} {channel.relay}"
+        if await progress.has_ended(f"{applied} {channel.received}"):
             patience = f"for {env.timing.no_progress:g} s"
-            if is_fetching and channel["Replica_IO_Running"] != "Yes":
+            if is_fetching and not channel.is_receiving:
                 raise StepFailedError(step, f"it could not connect to {step.source} {patience}")
             raise NoProgressError(step, f"its SQL thread made no progress {patience}")
         if progress.blocked_seconds:

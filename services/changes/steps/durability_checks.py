@@ -63,8 +63,7 @@ async def _wait_received(replica: InstanceKey, end: BinlogCoordinates, step: Ste
         while channel := await channel_of(await env.sessions.on(replica)):
             if source_of(channel, env) != step.instance:
                 break
-            read = BinlogCoordinates(str(channel["Source_Log_File"]), int(channel["Read_Source_Log_Pos"]))
-            if channel["Replica_IO_Running"] == "Yes" and LogPrefix.up_to(read) >= LogPrefix.up_to(end):
+            if channel.is_receiving and LogPrefix.up_to(channel.received) >= LogPrefix.up_to(end):
                 return True
             await asyncio.sleep(_POLL_SECONDS)
     return False

@@ -27,21 +27,16 @@ from services.changes.steps.promotion_actions import forget_source, set_semi_syn
 from services.changes.steps.relay_logs import (
     channel_of,
     executed_on,
-    is_applier_behind,
     parse_set,
-    read_position,
     relay_log_positions,
-    replicates_by_gtid,
-    retrieved_by,
     start_would_discard,
 )
 from services.changes.steps.replication_account import ReplicationAccount
-from services.changes.steps.source_names import configured_source
 from services.model.external_channel import ExternalChannel
 from services.model.transactions import TransactionSet
 from services.mysql.channels.channel_options import CHANNEL_OPTIONS, parse_channel_options
+from services.mysql.channels.replica_status import NO_STATUS, ReplicaStatus
 from services.mysql.channels.replication_filters import clear_server_filters, filter_statements, filters_of
-from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
@@ -68,7 +63,7 @@ async def check_can_move(step: Step, env: Environment) -> None:
             continue
         why = f"its relay log from {channel.source} is not applied"
         if _is_fetched_again(options, channel, status):
-            delay = int(status["SQL_Delay"] or 0)
+            delay = status.delay_seconds
             if not (unavailable := await why_not_resumable(env, session, channel)):
                 continue
             why += f", and {unavailable}; `force-master-takeover --accept-loss` moves the channel anyway"
@@ -79,41 +74,40 @@ async def check_can_move(step: Step, env: Environment) -> None:
         raise StepFailedError(step, f"{why}: {catch_up_advice(session, channel, status)}")
 
 
-def _is_fetched_again(options: ExternalOptions, channel: ExternalChannel, status: Row) -> bool:
+def _is_fetched_again(options: ExternalOptions, channel: ExternalChannel, status: ReplicaStatus) -> bool:
     """Return whether a successor will ask the source for what this server has not applied."""
-    return options.moves and not channel.obstacle and status["Replica_IO_Running"] == "Yes"
+    return options.moves and not channel.obstacle and status.is_receiving
 
 
 async def _has_only_copy(
-    step: Step, env: Environment, session: FencedSession, channel: ExternalChannel, status: Row
+    step: Step, env: Environment, session: FencedSession, channel: ExternalChannel, status: ReplicaStatus
 ) -> bool:
     """Return whether the relay log has a backlog that the server's successor, if any, has not received."""
     executed = await executed_on(session)
     if not unapplied_part(session, status, executed):
         return False
-    if not step.source.is_server_address or not replicates_by_gtid(session, status):
+    if not step.source.is_server_address or not status.uses_gtid:
         return True
     master = await env.sessions.on(step.source)
-    received = parse_set(master, retrieved_by(await external_status(master, channel) or {}))
+    received = parse_set(master, (await external_status(master, channel) or NO_STATUS).retrieved)
     return bool(unapplied_part(session, status, executed | received | await executed_on(master)))
 
 
-def is_held_back(status: Row) -> bool:
-    return status["Replica_SQL_Running"] != "Yes" or bool(int(status["SQL_Delay"] or 0))
+def is_held_back(status: ReplicaStatus) -> bool:
+    return not status.is_applying or bool(status.delay_seconds)
 
 
-def catch_up_advice(session: FencedSession, channel: ExternalChannel, status: Row) -> str:
+def catch_up_advice(session: FencedSession, channel: ExternalChannel, status: ReplicaStatus) -> str:
     """Return how to apply the relay log of a stopped or delayed channel. The obvious statements delete it."""
     with session.on_channel(channel.name):
         dialect = session.dialect
-    is_stopped = status["Replica_IO_Running"] == status["Replica_SQL_Running"] == "No"
     statements = [dialect.start_applier]
-    if dialect.mariadb and is_stopped:
+    if dialect.mariadb and status.is_stopped:
         statements.insert(0, dialect.change_options(relay_log_positions(status) | {"DELAY": "0"}))
-    elif int(status["SQL_Delay"] or 0) and dialect.mariadb:
+    elif status.delay_seconds and dialect.mariadb:
         return f"wait out the delay, or run only {dialect.stop_replica} there, then try again"
-    elif int(status["SQL_Delay"] or 0):
-        start = [dialect.start_receiver] if status["Replica_IO_Running"] == "No" else []
+    elif status.delay_seconds:
+        start = [dialect.start_receiver] if status.is_receiver_stopped else []
         statements[:0] = [*start, dialect.stop_applier, dialect.change_options({"DELAY": "0"})]
     script = "; ".join(statements).replace("'", '"')  # the client removes single quotes from errors
     return f"run exactly these statements on {session.key}, which keep the relay log: {script}"
@@ -155,7 +149,7 @@ async def _replace_channel(
 ) -> None:
     accounts = [await external_account(env, session, channel) for channel in channels]
     own = await channel_of(session)
-    if own is not None and configured_source(own) not in {channel.source for channel in channels}:
+    if own is not None and own.source not in {channel.source for channel in channels}:
         await forget_source(replace(step, kind=StepKind.FORGET_SOURCE, options=NO_OPTIONS), env)
     errors = []
     for channel, account in zip(channels, accounts, strict=True):
@@ -204,7 +198,7 @@ async def _compare_with_original(
 ) -> None:
     """Read the stopped channel back. Other filters would change the data, so it must not start with them."""
     created = await read_channel(session)
-    if (filters := filters_of(created.status or {})) != channel.filters:
+    if (filters := filters_of((created.status or NO_STATUS).columns)) != channel.filters:
         raise StepFailedError(step, f"it was left stopped, with the filters {filters}, not {channel.filters}")
     shown = {
         name
@@ -219,7 +213,7 @@ async def _compare_with_original(
 
 
 async def _set_filters(step: Step, session: FencedSession, wanted: dict[str, str]) -> None:
-    current = dict(filters_of(await channel_of(session) or {}))
+    current = dict(filters_of((await channel_of(session) or NO_STATUS).columns))
     if current != wanted:
         statements = filter_statements(session.dialect, dict.fromkeys(current, "") | wanted)
         await session.act(*statements, step=str(step.number))
@@ -256,8 +250,9 @@ async def _remove(
     for channel in channels:
         with session.on_channel(channel.name):
             if channel.obstacle and (status := await channel_of(session)):
-                place = f"{status['Relay_Source_Log_File']}:{status['Exec_Source_Log_Pos']}"
-                await env.journal.note(f"{step.instance}: it has applied {channel.source} up to {place}")
+                await env.journal.note(
+                    f"{step.instance}: it has applied {channel.source} up to {status.applied}"
+                )
             await _set_filters(step, session, {})
             statements = clear_server_filters(session.dialect, channel.server_filters.rules)
             await session.act(
@@ -266,10 +261,10 @@ async def _remove(
 
 
 async def _apply_relay_log(
-    step: Step, env: Environment, session: FencedSession, channel: ExternalChannel, before: Row
+    step: Step, env: Environment, session: FencedSession, channel: ExternalChannel, before: ReplicaStatus
 ) -> None:
     """Apply what the stopped IO thread has received. ``before`` is the status from before it was stopped."""
-    options, status = step.options_as(ExternalOptions), await channel_of(session) or {}
+    options, status = step.options_as(ExternalOptions), await channel_of(session) or NO_STATUS
     if _is_fetched_again(options, channel, before) and is_held_back(status):
         return
     reason = ""
@@ -277,24 +272,24 @@ async def _apply_relay_log(
         if is_held_back(status):
             has_backlog = unapplied_part(session, status, await executed_on(session))
             reason = "its SQL thread is stopped or delayed" if has_backlog else ""
-        elif replicates_by_gtid(session, status):
-            await wait_executed(replace(step, gtid_set=str(retrieved_by(status) or "")), env, session)
+        elif status.uses_gtid:
+            await wait_executed(replace(step, gtid_set=status.retrieved), env, session)
         else:
             await wait_relay_log_executed(step, env, session)
     except NoProgressError as error:
         reason = error.reason
-    why = f"its relay log from {configured_source(status)} is not applied: {reason}"
+    why = f"its relay log from {status.source} is not applied: {reason}"
     if reason and not options.is_forced:
         raise StepFailedError(step, f"{why}; let the SQL thread catch up first")
     if reason:
         await env.journal.note(f"{step.instance}: {why}")
 
 
-def unapplied_part(session: FencedSession, status: Row, executed: TransactionSet) -> str:
+def unapplied_part(session: FencedSession, status: ReplicaStatus, executed: TransactionSet) -> str:
     """Describe the part of a channel's relay log that is not applied yet, or return ""."""
-    if replicates_by_gtid(session, status):
-        return (parse_set(session, retrieved_by(status)) - executed).single_line()
-    return f"the events up to {read_position(status)}" if is_applier_behind(status) else ""
+    if status.uses_gtid:
+        return (parse_set(session, status.retrieved) - executed).single_line()
+    return f"the events up to {status.received}" if status.is_applier_behind else ""
 
 
 async def _await_master(step: Step, env: Environment, session: FencedSession) -> None:

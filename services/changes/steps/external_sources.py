@@ -7,19 +7,19 @@ from contextlib import suppress
 from services.changes.environment import Environment
 from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.replication_account import ReplicationAccount, read_account
-from services.changes.steps.source_names import configured_source
 from services.model.external_channel import ExternalChannel
 from services.mysql.binlogs.binlog_dump import why_cannot_serve
-from services.mysql.connection import Connection, Row
+from services.mysql.channels.replica_status import ReplicaStatus
+from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession
 
 
-async def external_status(session: FencedSession, channel: ExternalChannel) -> Row | None:
+async def external_status(session: FencedSession, channel: ExternalChannel) -> ReplicaStatus | None:
     """Return the channel's status, or None if it does not exist or now has another source."""
     with session.on_channel(channel.name):
         status = await channel_of(session)
-    return status if status is not None and configured_source(status) == channel.source else None
+    return status if status is not None and status.source == channel.source else None
 
 
 async def external_account(

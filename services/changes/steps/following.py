@@ -19,11 +19,10 @@ from services.changes.steps.relay_logs import (
     executed_on,
     logged_gtids,
     parse_set,
-    retrieved_by,
 )
 from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.replication_account import NO_ACCOUNT, ChannelTemplate
-from services.changes.steps.source_names import configured_source, source_endpoint, source_of
+from services.changes.steps.source_names import source_endpoint, source_of
 from services.model.addresses import endpoint_matches
 from services.model.advice import Command
 from services.model.keys import NO_KEY, InstanceKey
@@ -55,11 +54,11 @@ async def follow(step: Step, env: Environment, like: InstanceKey = NO_KEY) -> No
     session = await env.sessions.on(step.instance)
     channel = await channel_of(session)
     if channel is not None and source_of(channel, env) == step.source:
-        if channel["Replica_IO_Running"] != "Yes":
+        if not channel.is_receiving:
             await check_past_gap(step, env, session)
             await session.act(session.dialect.start_replica, step=str(step.number))
-    elif channel is not None and channel["Replica_IO_Running"] != "No":
-        raise StepFailedError(step, f"it already replicates from {configured_source(channel)}")
+    elif channel is not None and not channel.is_receiver_stopped:
+        raise StepFailedError(step, f"it already replicates from {channel.source}")
     else:
         await _create_channel(step, env, step.source if like == NO_KEY else like)
     await wait_receiving(step, env, await env.sessions.on(step.instance))
@@ -75,9 +74,7 @@ async def copy_channel(step: Step, env: Environment, model: InstanceKey, to: Ins
         if known.status is not None:
             template = ChannelTemplate(theirs.dialect.channel or "", parse_channel_options(known.settings))
         leftover = await channel_of(ours)
-        if leftover is not None and not endpoint_matches(
-            env.login.external_sources, configured_source(leftover)
-        ):
+        if leftover is not None and not endpoint_matches(env.login.external_sources, leftover.source):
             template = replace(template, name=ours.dialect.channel or "")
         await env.remember_channel(step, to, template)
     if template.account is None:
@@ -216,8 +213,8 @@ async def _prevent_ring(step: Step, env: Environment) -> None:
         return
     if await channel_of(await env.sessions.on(step.instance)) is not None:
         return
-    backlog = parse_set(master, retrieved_by(leftover)) - await executed_on(master)
-    if backlog or leftover["Replica_IO_Running"] != "No":
+    backlog = parse_set(master, leftover.retrieved) - await executed_on(master)
+    if backlog or not leftover.is_receiver_stopped:
         reset = str(Command("reset-replica", step.source))
         raise StepFailedError(step, f"{step.source} still has a replication channel to it: first run {reset}")
     await env.journal.note(f"{step.source}: remove its stopped channel to {step.instance}")
@@ -271,7 +268,7 @@ async def check_no_extra(step: Step, env: Environment) -> None:
     session = await env.sessions.on(step.instance)
     channel, held = await channel_and_executed(session)
     if channel is not None:
-        held = held | parse_set(session, retrieved_by(channel))
+        held = held | parse_set(session, channel.retrieved)
     extra = held - await logged_gtids(await env.sessions.on(step.source)) - parse_set(session, step.gtid_set)
     if extra := await without_source_history(step, env, session, extra):
         raise StepFailedError(step, f"it has transactions that {step.source} lacks: {extra}")

@@ -31,16 +31,14 @@ from services.changes.steps.relay_logs import (
     check_relay_log_safe,
     executed_on,
     parse_set,
-    replicates_by_gtid,
-    retrieved_by,
     start_would_discard,
 )
 from services.changes.steps.retrieved import why_relay_log_needed
-from services.changes.steps.source_names import configured_source, source_of
+from services.changes.steps.source_names import source_of
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -58,15 +56,15 @@ async def move(step: Step, env: Environment) -> None:
     if channel is None:
         raise StepFailedError(step, "it is not a replica")
     is_there = source_of(channel, env) == step.source
-    if is_there and channel["Replica_IO_Running"] == "Yes" and not step.options_as(MoveOptions).reconnects:
+    if is_there and channel.is_receiving and not step.options_as(MoveOptions).reconnects:
         return
-    if is_there and not replicates_by_gtid(session, channel):
+    if is_there and not channel.uses_gtid:
         await reconnect_source(step, env, session)
         return
     if session.dialect.mariadb:
         await check_applier_not_blocked(step, session)
     try:
-        await _stop_receiver(step, env, session, applies=channel["Replica_SQL_Running"] == "Yes")
+        await _stop_receiver(step, env, session, applies=channel.is_applying)
         await point_and_start(step, env, session)
         if step.starts_receiver:
             await wait_receiving(step, env, session)
@@ -94,13 +92,13 @@ class _Origin:
     applies: bool
 
     @classmethod
-    def of(cls, step: Step, channel: Row) -> _Origin:
+    def of(cls, step: Step, channel: ReplicaStatus) -> _Origin:
         """Return the origin from the channel, or from the plan if an earlier leader changed the source."""
-        source = configured_source(channel)
+        source = channel.source
         origin = step.options_as(MoveOptions).origin
         if source == step.source and origin.hostname:
             return cls(origin, step.starts_receiver, step.starts_applier)
-        return cls(source, channel["Replica_IO_Running"] != "No", channel["Replica_SQL_Running"] == "Yes")
+        return cls(source, not channel.is_receiver_stopped, channel.is_applying)
 
 
 async def _restore_origin(
@@ -113,7 +111,7 @@ async def _restore_origin(
         dialect, channel = session.dialect, await channel_of(session)
         if channel is None:
             return
-        if configured_source(channel) != origin.source:
+        if channel.source != origin.source:
             stop = dialect.stop_replica if dialect.mariadb or not origin.applies else dialect.stop_receiver
             await session.act(stop, step=number, timeout=timeout)
             await change_source(step, session, origin.source, known=known)
@@ -135,9 +133,9 @@ async def check_source_caught_up(step: Step, env: Environment, session: FencedSe
     channel, executed = await channel_and_executed(session)
     if channel is None:
         raise StepFailedError(step, "it no longer has a replication channel")
-    retrieved, applies = parse_set(session, retrieved_by(channel)), channel["Replica_SQL_Running"] == "Yes"
+    retrieved, applies = parse_set(session, channel.retrieved), channel.is_applying
     if session.dialect.mariadb:  # a MariaDB source also rejects a replica that is ahead of it
-        variable = "gtid_current_pos" if channel.get("Using_Gtid") == "Current_Pos" else "gtid_slave_pos"
+        variable = "gtid_current_pos" if channel.gtid_mode == "Current_Pos" else "gtid_slave_pos"
         (row,) = await session.read(f"SELECT @@global.{variable} AS place")
         await wait_until_source_has(step, env, retrieved | parse_set(session, row["place"]))
     elif not applies:

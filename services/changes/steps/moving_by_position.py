@@ -31,8 +31,7 @@ from services.changes.steps.relay_logs import channel_of
 from services.changes.steps.source_names import configured_source, source_endpoint, source_of
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import InstanceKey
-from services.model.quoted_statements import without_passwords
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
@@ -51,9 +50,9 @@ async def move_below(step: Step, env: Environment) -> None:
         place = await _stop_at_same_position(step, env, replica, sibling)
         await _execute(step, env, replica, replica.dialect.stop_receiver)
         # The replica discards the events after that position, so the sibling must have received them.
-        received = _read_pos(await _status(step, replica))
+        received = (await _status(step, replica)).received
         await _wait_until(
-            step, env, sibling, lambda channel: _read_pos(channel) >= received, f"receive {received}"
+            step, env, sibling, lambda channel: channel.received >= received, f"receive {received}"
         )
         end = await _binlog_end(step, sibling)
         await _try_start(step, env, sibling)
@@ -66,7 +65,7 @@ async def move_up(step: Step, env: Environment) -> None:
         if await _resume_if_moved(step, env, replica):
             return
         await _execute(step, env, source, source.dialect.stop_applier)
-        end, place = await _binlog_end(step, source), _exec_pos(await _status(step, source))
+        end, place = await _binlog_end(step, source), (await _status(step, source)).applied
         await _wait_until(step, env, replica, partial(_has_executed, end), f"execute {end}")
         await _execute(step, env, replica, replica.dialect.stop_replica)
         await _try_start(step, env, source)
@@ -78,7 +77,7 @@ async def reconnect_source(step: Step, env: Environment, session: FencedSession)
     try:
         await _execute(step, env, session, session.dialect.stop_applier)
         await _execute(step, env, session, session.dialect.stop_receiver)
-        place = _exec_pos(await _status(step, session))
+        place = (await _status(step, session)).applied
         source = await env.sessions.on(step.source)
         if place.log_file not in {str(row["Log_name"]) for row in await source.read("SHOW BINARY LOGS")}:
             reason = f"{step.source} has purged {place.log_file}, which the replica needs to resume"
@@ -128,7 +127,7 @@ async def _stop_at_same_position(
             _execute(step, env, replica, replica.dialect.stop_applier),
             _execute(step, env, sibling, sibling.dialect.stop_applier),
         )
-        ours, theirs = (_exec_pos(await _status(step, replica)), _exec_pos(await _status(step, sibling)))
+        ours, theirs = ((await _status(step, replica)).applied, (await _status(step, sibling)).applied)
         if ours == theirs:
             return ours
         behind, place = (replica, theirs) if ours < theirs else (sibling, ours)
@@ -153,7 +152,7 @@ async def _repoint(
         await check_settings(step, replica, known)
     except StepFailedError, MySQLError:
         await _execute(step, env, replica, replica.dialect.stop_replica)
-        if _exec_pos(await _status(step, replica)) == place:
+        if (await _status(step, replica)).applied == place:
             await change_source(
                 step, replica, previous, at_position(back.log_file, back.log_pos), known=known
             )
@@ -176,23 +175,15 @@ async def _try_start(step: Step, env: Environment, session: FencedSession) -> No
         await env.journal.note(f"replication could not be restarted on {session.key}: {error}")
 
 
-async def _status(step: Step, session: FencedSession) -> Row:
+async def _status(step: Step, session: FencedSession) -> ReplicaStatus:
     channel = await channel_of(session)
     if channel is None:
         raise StepFailedError(step, f"{session.key} has no replication channel")
     return channel
 
 
-def _exec_pos(channel: Row) -> BinlogCoordinates:
-    return BinlogCoordinates(str(channel["Relay_Source_Log_File"]), int(channel["Exec_Source_Log_Pos"]))
-
-
-def _has_executed(place: BinlogCoordinates, channel: Row) -> bool:
-    return _exec_pos(channel) >= place
-
-
-def _read_pos(channel: Row) -> BinlogCoordinates:
-    return BinlogCoordinates(str(channel["Source_Log_File"]), int(channel["Read_Source_Log_Pos"]))
+def _has_executed(place: BinlogCoordinates, channel: ReplicaStatus) -> bool:
+    return channel.applied >= place
 
 
 async def _binlog_end(step: Step, session: FencedSession) -> BinlogCoordinates:
@@ -203,16 +194,15 @@ async def _binlog_end(step: Step, session: FencedSession) -> BinlogCoordinates:
 
 
 async def _wait_until(
-    step: Step, env: Environment, session: FencedSession, reached: Callable[[Row], bool], what: str
+    step: Step, env: Environment, session: FencedSession, reached: Callable[[ReplicaStatus], bool], what: str
 ) -> None:
     """Wait until the channel satisfies ``reached``. Fail if its positions stop advancing."""
     backoff, at, since = env.timing.polling(), "", time.monotonic()
     while not reached(channel := await _status(step, session)):
-        now = f"{_exec_pos(channel)} of {_read_pos(channel)}"
+        now = f"{channel.applied} of {channel.received}"
         if now != at:
             at, since = now, time.monotonic()
         if time.monotonic() - since > env.timing.no_progress:
-            failure = without_passwords(str(channel["Last_SQL_Error"] or ""))
-            why = failure or channel["Last_IO_Error"] or f"it is stuck at {now}"
+            why = channel.sql_error or channel.io_error or f"it is stuck at {now}"
             raise StepFailedError(step, f"{session.key} did not {what}: {why}")
         await asyncio.sleep(backoff.next())

@@ -31,15 +31,13 @@ from services.changes.steps.relay_logs import (
     keep_applier_running,
     parse_set,
     purged_on,
-    replicates_by_gtid,
-    retrieved_by,
 )
-from services.changes.steps.source_names import configured_source, source_endpoint
+from services.changes.steps.source_names import source_endpoint
 from services.model.advice import Command
 from services.model.channel import OFFLINE_ERRNOS, is_transient_error
 from services.model.coordinates import BinlogCoordinates
 from services.model.transactions import TransactionSet
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import Receiver, ReplicaStatus
 from services.mysql.errors import ConnectError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -61,10 +59,10 @@ async def point_and_start(
     if channel is None:
         raise StepFailedError(step, "it no longer has a replication channel")
     start = start_statements(session, receiver=step.starts_receiver, applier=step.starts_applier)
-    by_gtid = replicates_by_gtid(session, channel)
+    by_gtid = channel.uses_gtid
     position = {} if by_gtid else dialect.by_gtid
     if step.place:
-        if configured_source(channel) == source:  # a second CHANGE would apply transactions twice
+        if channel.source == source:  # a second CHANGE would apply transactions twice
             await session.act(*start, step=str(step.number))
             return
         await stop_for_position(step, env, session, channel)
@@ -77,7 +75,7 @@ async def point_and_start(
     else:
         if not by_gtid:
             await stop_both_threads(step, env, session)
-        elif channel["Replica_IO_Running"] != "No":
+        elif not channel.is_receiver_stopped:
             await session.act(dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         if step.kind is StepKind.REPOINT:
             await check_relay_log_safe(step, env.sessions, session, channel, known.executed)
@@ -88,7 +86,9 @@ async def point_and_start(
         await report_key_request(step, env, session)
 
 
-async def _stop_before_surplus(step: Step, env: Environment, session: FencedSession, channel: Row) -> None:
+async def _stop_before_surplus(
+    step: Step, env: Environment, session: FencedSession, channel: ReplicaStatus
+) -> None:
     """Stop both threads, so that the CHANGE discards the unacknowledged transactions in the relay log."""
     await stop_both_threads(step, env, session)
     await check_past_gap(step, env, session)
@@ -107,17 +107,17 @@ async def _stop_before_surplus(step: Step, env: Environment, session: FencedSess
 
 
 async def _stop_mariadb(
-    step: Step, env: Environment, session: FencedSession, channel: Row, executed: TransactionSet
+    step: Step, env: Environment, session: FencedSession, channel: ReplicaStatus, executed: TransactionSet
 ) -> None:
     """Stop a MariaDB replica. The CHANGE drops its relay log, so first apply what would be lost."""
-    if channel["Replica_IO_Running"] != "No":
+    if not channel.is_receiver_stopped:
         if step.starts_applier:
             await keep_applier_running(step, session)
         await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
         now, executed = await channel_and_executed(session)
         channel = now or channel
-    backlog = parse_set(session, retrieved_by(channel)) - executed
-    if backlog and channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"]):
+    backlog = parse_set(session, channel.retrieved) - executed
+    if backlog and channel.is_applying and not channel.delay_seconds:
         await _apply_unavailable(step, env, session, backlog)
         executed = await executed_on(session)
     try:
@@ -162,29 +162,29 @@ async def wait_receiving(step: Step, env: Environment, session: FencedSession) -
         channel, now = await channel_of(session), time.monotonic()
         if channel is None:
             raise StepFailedError(step, "it no longer has a replication channel")
-        state, why = channel["Replica_IO_Running"], channel["Last_IO_Error"]
-        since = min(since, now) if state == "Yes" and channel["Source_Log_File"] else math.inf
-        is_shown_early = session.dialect.mariadb or not replicates_by_gtid(session, channel)
+        state, why = channel.receiver, channel.io_error
+        since = min(since, now) if state is Receiver.RUNNING and channel.received.log_file else math.inf
+        is_shown_early = session.dialect.mariadb or not channel.uses_gtid
         if now - since >= (_STEADY_SECONDS if is_shown_early else 0.0):
             return
         if await retry_with_public_key(step, env, session, channel):
             deadline = time.monotonic() + env.timing.connect_replica
             continue
-        is_locked_out = int(channel["Last_IO_Errno"]) in OFFLINE_ERRNOS
+        is_locked_out = channel.io_errno in OFFLINE_ERRNOS
         if is_locked_out and step.kind is StepKind.REPOINT:  # it has no other source, and keeps retrying
             remark(f"it connects once offline_mode is OFF on {step.source}")
             return
         if _is_left_to_policy(step, env, channel, is_late=now > deadline):
             remark(f"it has not connected to {step.source} yet, and is retried while commits wait: {why}")
             return
-        if (state == "No" and int(channel["Last_IO_Errno"])) or is_locked_out or now > deadline:
+        if (state is Receiver.STOPPED and channel.io_errno) or is_locked_out or now > deadline:
             raise StepFailedError(step, f"it cannot replicate from {step.source}: {why or 'no error given'}")
         await retry_at_full_source(step, env, session, channel)
         await asyncio.sleep(backoff.next())
 
 
-def _is_left_to_policy(step: Step, env: Environment, channel: Row, *, is_late: bool) -> bool:
+def _is_left_to_policy(step: Step, env: Environment, channel: ReplicaStatus, *, is_late: bool) -> bool:
     """Return whether a failover can end although a brief fault keeps this replica from the successor."""
-    errno = int(channel["Last_IO_Errno"])
-    is_retrying = channel["Replica_IO_Running"] == "Connecting" and is_transient_error(errno)
+    errno = channel.io_errno
+    is_retrying = channel.receiver is Receiver.CONNECTING and is_transient_error(errno)
     return env.is_managed and step.kind is StepKind.REPOINT and is_retrying and (is_late or bool(errno))

@@ -26,8 +26,6 @@ from services.changes.steps.relay_logs import (
     has_backlog,
     keep_applier_running,
     parse_set,
-    replicates_by_gtid,
-    retrieved_by,
 )
 from services.changes.steps.replication_account import ChannelTemplate
 from services.model.addresses import OUTSIDE_NETWORKS
@@ -66,11 +64,7 @@ async def stop_receiver(step: Step, env: Environment) -> None:
         await keep_applier_running(step, session)
     elif session.dialect.mariadb and not options.even_if_stalled:
         channel = await channel_of(session)
-        if (
-            channel is not None
-            and channel["Replica_SQL_Running"] == "No"
-            and replicates_by_gtid(session, channel)
-        ):
+        if channel is not None and not channel.is_applying and channel.uses_gtid:
             remark("postponed until a promotion is possible: its SQL thread is stopped")
             return
     if step.may_hang:
@@ -288,8 +282,8 @@ async def _prefetch_channel(key: InstanceKey, env: Environment) -> ChannelState 
     if known.status is None:
         return None
     # MySQL's parallel applier updates its position only at checkpoints, and GTIDs do not depend on it.
-    if not session.dialect.mariadb and replicates_by_gtid(session, known.status):
-        return None if parse_set(session, retrieved_by(known.status)) - known.executed else known
+    if not session.dialect.mariadb and known.status.uses_gtid:
+        return None if parse_set(session, known.status.retrieved) - known.executed else known
     return None if has_backlog(session, known.status, known.executed) else known
 
 

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 from services.changes.environment import Environment
 from services.changes.steps.channel_settings import change_channel, read_channel
-from services.changes.steps.relay_logs import parse_set, retrieved_by
-from services.mysql.connection import Row
+from services.changes.steps.relay_logs import parse_set
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 
@@ -36,16 +36,17 @@ async def report_key_request(step: Step, env: Environment, session: FencedSessio
     )
 
 
-async def retry_with_public_key(step: Step, env: Environment, session: FencedSession, channel: Row) -> bool:
+async def retry_with_public_key(
+    step: Step, env: Environment, session: FencedSession, channel: ReplicaStatus
+) -> bool:
     """Restart an IO thread whose login has failed for want of the key. Return whether that was done."""
-    if int(channel["Last_IO_Errno"]) != _AUTHENTICATION_PLUGIN_ERROR:
+    if channel.io_errno != _AUTHENTICATION_PLUGIN_ERROR:
         return False
     known = await read_channel(session)
     options = public_key_options(session, known.connection_options)
     if not options or known.status is None:
         return False
-    is_stopped = known.status["Replica_SQL_Running"] != "Yes"
-    if is_stopped and parse_set(session, retrieved_by(known.status)) - known.executed:
+    if not known.status.is_applying and parse_set(session, known.status.retrieved) - known.executed:
         return False  # with both threads stopped, the CHANGE would discard the relay log
     await session.act(session.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     await change_channel(step, session, options, then=[session.dialect.start_receiver])

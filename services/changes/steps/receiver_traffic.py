@@ -10,8 +10,8 @@ import asyncio
 import re
 from contextlib import suppress
 
-from services.changes.steps.relay_logs import channel_of, is_applier_behind, read_position
-from services.mysql.connection import Row
+from services.changes.steps.relay_logs import channel_of
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.errors import StatementError
 from services.mysql.protocol.column_values import named_values
 from services.mysql.session import FencedSession
@@ -37,26 +37,26 @@ async def is_silent(replica: FencedSession) -> bool:
     await asyncio.sleep(OBSERVE_SECONDS)
     grown = {name: value - before[name] for name, value in (await _read_counters(replica)).items()}
     last = await _reading_channel(replica)
-    if last is None or read_position(last) != read_position(first):
+    if last is None or last.received != first.received:
         return False
     allowance = _STATEMENT_BYTES * grown["questions"] + _LOGIN_BYTES * grown["connections"]
-    if not is_applier_behind(last) or grown["bytes_received"] <= min(allowance, _MAX_ALLOWANCE):
+    if not last.is_applier_behind or grown["bytes_received"] <= min(allowance, _MAX_ALLOWANCE):
         return True
     return await _is_between_transactions(replica, last)
 
 
-async def _is_between_transactions(replica: FencedSession, channel: Row) -> bool:
+async def _is_between_transactions(replica: FencedSession, channel: ReplicaStatus) -> bool:
     """Return False if that is unknown. Only MySQL's Performance Schema shows it, from 8.0 on."""
     with suppress(StatementError):
         rows = [] if replica.dialect.mariadb else await replica.read(_QUEUEING)
-        return any(row["name"] == channel["Channel_Name"] and not row["queueing"] for row in rows)
+        return any(row["name"] == channel.name and not row["queueing"] for row in rows)
     return False
 
 
-async def _reading_channel(replica: FencedSession) -> Row | None:
+async def _reading_channel(replica: FencedSession) -> ReplicaStatus | None:
     """Return None unless the thread reads from the network. A restart does not help a slow or full disk."""
     channel = await channel_of(replica)
-    return channel if channel is not None and _AWAITS_EVENT.match(str(channel["Replica_IO_State"])) else None
+    return channel if channel is not None and _AWAITS_EVENT.match(channel.receiver_activity) else None
 
 
 async def _read_counters(replica: FencedSession) -> dict[str, int]:

@@ -22,6 +22,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.relay_logs import channel_of
 from services.host import round_trips
+from services.mysql.channels.replica_status import NO_STATUS, Receiver
 from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -50,10 +51,10 @@ async def issue_stop(step: Step, env: Environment) -> None:
                 return
             if not isinstance(error, MySQLError):
                 raise error
-            if state == "Yes":
+            if state is Receiver.RUNNING:
                 raise StepFailedError(step, f"its IO thread could not be stopped: {error}")
             # A STOP from an earlier attempt may still be running, which is sufficient.
-        if state == "No" or (state != "Yes" and await _is_stopping(session)):
+        if state is Receiver.STOPPED or (state is not Receiver.RUNNING and await _is_stopping(session)):
             return
         if time.monotonic() > deadline:
             raise StepFailedError(step, f"its IO thread is still running after STOP ({state})")
@@ -62,15 +63,14 @@ async def issue_stop(step: Step, env: Environment) -> None:
 async def await_stop(step: Step, env: Environment) -> None:
     """Wait for the IO thread to stop after a STOP timed out, as it can while the source is starting up."""
     deadline = time.monotonic() + _SLOW_STOP_SECONDS
-    while await _io_thread_state(await env.sessions.on(step.instance)) == "Yes":
+    while await _io_thread_state(await env.sessions.on(step.instance)) is Receiver.RUNNING:
         if time.monotonic() > deadline:
             raise StepFailedError(step, "its IO thread is still running after STOP")
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _io_thread_state(session: FencedSession) -> str:
-    channel = await channel_of(session)
-    return "No" if channel is None else str(channel["Replica_IO_Running"])
+async def _io_thread_state(session: FencedSession) -> Receiver:
+    return (await channel_of(session) or NO_STATUS).receiver
 
 
 async def _is_stopping(session: FencedSession) -> bool:

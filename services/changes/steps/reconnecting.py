@@ -21,15 +21,13 @@ from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
     parse_set,
-    replicates_by_gtid,
-    retrieved_by,
 )
 from services.changes.steps.source_names import source_of
 from services.model.channel import HOST_BLOCKED, LOGIN_ERRNOS, TOO_MANY_CONNECTIONS, is_transient_error
 from services.model.instance import Instance, ThreadState
 from services.model.quoted_statements import without_passwords
 from services.model.topology.merging import has_lossless_settings
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import NO_STATUS, Receiver, ReplicaStatus
 from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -53,11 +51,11 @@ async def reconnect_receiver(step: Step, env: Environment) -> None:
     if why := await _why_leave_alone(step, env, master, replica):
         remark(f"not restarted: {why}")
         return
-    channel: Row = {}
+    channel = NO_STATUS
 
     async def may_start() -> bool:
         # Room is made only for a replica that has just been refused, because clients take what it does not.
-        if int(channel.get("Last_IO_Errno") or 0) == TOO_MANY_CONNECTIONS:
+        if channel.io_errno == TOO_MANY_CONNECTIONS:
             await make_room(step, env, master)
         elif master.dialect.mariadb:
             await _kill_old_dump_threads(step, env, master)
@@ -68,20 +66,20 @@ async def reconnect_receiver(step: Step, env: Environment) -> None:
         async with env.cluster.restarting_receiver(replica) as net_timeout:
             await reconnect(replica, net_timeout, step=str(step.number), may_start=may_start)
         await watch(replica, _CONNECT_SECONDS, was_restarted=True)
-        channel = await channel_of(replica) or {}
-        state, errno = channel.get("Replica_IO_Running", "No"), int(channel.get("Last_IO_Errno") or 0)
-        if state in ("Yes", "Preparing"):
+        channel = await channel_of(replica) or NO_STATUS
+        state, errno = channel.receiver, channel.io_errno
+        if state in (Receiver.RUNNING, Receiver.PREPARING):
             env.state.reconnected.add(step.instance)
             return
-        if state == "No" and await _count_foreign_stops(replica) != stops:
+        if state is Receiver.STOPPED and await _count_foreign_stops(replica) != stops:
             raise StepFailedError(step, "another session has stopped its replication, so it stays stopped")
         if errno == HOST_BLOCKED:
             await flush_hosts(step, env, master)
         elif errno != TOO_MANY_CONNECTIONS:
             break
-    if int(channel.get("Last_IO_Errno") or 0) in LOGIN_ERRNOS:
+    if channel.io_errno in LOGIN_ERRNOS:
         await env.cluster.record_failed_reconnect(step.instance)
-    why = without_passwords(str(channel.get("Last_IO_Error") or "its attempt has not been answered yet"))
+    why = without_passwords(channel.io_error or "its attempt has not been answered yet")
     raise StepFailedError(step, f"it cannot connect to {step.source}: {why}")
 
 
@@ -89,37 +87,36 @@ async def _why_leave_alone(
     step: Step, env: Environment, master: FencedSession, replica: FencedSession
 ) -> str:
     """Observe the IO thread, and return why it needs no restart, or "". Raise if a restart would do harm."""
-    first = await channel_of(replica) or {}
+    first = await channel_of(replica) or NO_STATUS
     if why := await _why_working(first, master, replica):
         return why
     if any(process.is_stopping_replication for process in await replica.processes()):
         return "another session is stopping its replication"
     channel, executed = await channel_and_executed(replica)
-    if channel is None or source_of(channel, env) != step.source or channel["Replica_IO_Running"] == "No":
+    if channel is None or source_of(channel, env) != step.source or channel.is_receiver_stopped:
         return "it was stopped or moved"
-    if channel["Replica_IO_Running"] == "Yes" and first.get("Replica_IO_Running") != "Yes":
+    if channel.is_receiving and not first.is_receiving:
         return "it has connected"
-    if not is_transient_error(int(channel["Last_IO_Errno"])):
-        raise StepFailedError(step, f"it is refused: {without_passwords(str(channel['Last_IO_Error']))}")
-    if not replicates_by_gtid(replica, channel):
-        if channel["Source_Log_File"] and await is_ahead(channel, master):
+    if not is_transient_error(channel.io_errno):
+        raise StepFailedError(step, f"it is refused: {without_passwords(channel.io_error)}")
+    if not channel.uses_gtid:
+        if channel.received.log_file and await is_ahead(channel, master):
             raise StepFailedError(step, "it is ahead of the master's binary log, as after RESET MASTER")
     elif (
         replica.dialect.mariadb
-        and channel["Replica_SQL_Running"] != "Yes"
-        and parse_set(replica, retrieved_by(channel)) - executed
+        and not channel.is_applying
+        and parse_set(replica, channel.retrieved) - executed
     ):
         raise StepFailedError(step, "its SQL thread is stopped, so a restart would discard its relay log")
     return ""
 
 
-async def _why_working(channel: Row, master: FencedSession, replica: FencedSession) -> str:
-    state = channel.get("Replica_IO_Running", "No")
-    if state == "Yes":
+async def _why_working(channel: ReplicaStatus, master: FencedSession, replica: FencedSession) -> str:
+    if channel.is_receiving:
         if not await is_silent(replica):
             return "it is receiving"
         return "" if await are_commits_stuck(master) else "no commit waits"
-    is_logging_in = state != "No" and not int(channel["Last_IO_Errno"]) and await _has_slow_login(master)
+    is_logging_in = not (channel.is_receiver_stopped or channel.io_errno) and await _has_slow_login(master)
     return "the master may still be checking its login" if is_logging_in else ""
 
 
@@ -176,7 +173,7 @@ async def _is_disconnected(peer: Instance, stopped: Instance, env: Environment) 
     if peer.is_last_check_valid and _addresses([peer]) & _addresses([stopped]):
         with suppress(MySQLError):
             channel = await channel_of(await env.sessions.on(peer.key))
-            return channel is not None and channel["Replica_IO_Running"] in ("No", "Connecting")
+            return channel is not None and channel.receiver in (Receiver.STOPPED, Receiver.CONNECTING)
     return False
 
 

@@ -11,7 +11,7 @@ from services.changes.steps.connection_room import make_room
 from services.changes.steps.source_names import source_of
 from services.model.channel import TOO_MANY_CONNECTIONS
 from services.model.instance import Instance, ThreadState
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import Receiver, ReplicaStatus
 from services.mysql.errors import MySQLError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -39,13 +39,13 @@ def _is_retrying(replica: Instance) -> bool:
 
 
 async def retry_at_full_source(
-    step: Step, env: Environment, replica: FencedSession, channel: Row | None
+    step: Step, env: Environment, replica: FencedSession, channel: ReplicaStatus | None
 ) -> None:
     """Under a durability policy, make room for an IO thread that a full source refused, and restart it."""
-    if not env.is_managed or channel is None or channel["Replica_IO_Running"] != "Connecting":
+    if not env.is_managed or channel is None or channel.receiver is not Receiver.CONNECTING:
         return
-    is_discarded = replica.dialect.mariadb and channel["Replica_SQL_Running"] != "Yes"
-    if int(channel["Last_IO_Errno"]) != TOO_MANY_CONNECTIONS or is_discarded:
+    is_discarded = replica.dialect.mariadb and not channel.is_applying
+    if channel.io_errno != TOO_MANY_CONNECTIONS or is_discarded:
         return
     await replica.act(replica.dialect.stop_receiver, step=str(step.number), timeout=env.timing.stop)
     with suppress(MySQLError):  # the thread must be started in any case

@@ -7,9 +7,9 @@ from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import change_source, read_channel
 from services.changes.steps.controls import wait_until_steady
-from services.changes.steps.relay_logs import channel_and_executed, parse_set, retrieved_by
+from services.changes.steps.relay_logs import channel_and_executed, parse_set
 from services.changes.steps.retrieved import why_relay_log_needed
-from services.changes.steps.source_names import configured_source, source_of
+from services.changes.steps.source_names import source_of
 from services.model.channel import is_relay_log_error
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -25,7 +25,7 @@ async def refetch_relay_log(step: Step, env: Environment) -> None:
     channel = known.status
     if channel is None or source_of(channel, env) != step.source:
         raise StepFailedError(step, f"it no longer replicates from {step.source}")
-    is_unreadable = is_relay_log_error(int(channel["Last_SQL_Errno"]), str(channel["Last_SQL_Error"]))
+    is_unreadable = is_relay_log_error(channel.sql_errno, channel.sql_error)
     if not is_unreadable and step.number not in env.state.decided:
         raise StepFailedError(step, "its SQL thread no longer reports an unreadable relay log")
     # The first check spares the IO thread, which MariaDB cannot restart without discarding the relay log.
@@ -33,16 +33,16 @@ async def refetch_relay_log(step: Step, env: Environment) -> None:
     await session.act(session.dialect.stop_replica, step=number, timeout=env.timing.stop)
     await _check_source_has_all(step, env, session)
     stopped, executed = await channel_and_executed(session)
-    retrieved = parse_set(session, retrieved_by(stopped or channel))
+    retrieved = parse_set(session, (stopped or channel).retrieved)
     if step.options_as(RefetchOptions).may_have_acknowledged and retrieved - executed:
         await env.cluster.require_gtids(step.source, str(retrieved))
     await env.decide(step, step.gtid_set)
     await env.journal.note(f"{step.instance}: discarding its relay log ({retrieved - executed or 'empty'})")
     await session.act(session.dialect.reset_replica, step=number, timeout=env.timing.stop)
-    cleared = {"DELAY": str(int(channel["SQL_Delay"]))}  # by the reset
-    cleared |= {"USE_GTID": str(channel["Using_Gtid"])} if session.dialect.mariadb else {}
+    cleared = {"DELAY": str(channel.delay_seconds)}  # by the reset
+    cleared |= {"USE_GTID": channel.gtid_mode} if session.dialect.mariadb else {}
     start = [session.dialect.start_replica]
-    await change_source(step, session, configured_source(channel), cleared, known=known, then=start)
+    await change_source(step, session, channel.source, cleared, known=known, then=start)
     await wait_until_steady(step, env, session, env.timing.connect_replica)
 
 

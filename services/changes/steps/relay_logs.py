@@ -15,10 +15,10 @@ from services.changes.sessions import Sessions
 from services.changes.step_errors import StepFailedError
 from services.model.gtid_text import parse_gtids
 from services.model.transactions import TransactionSet
+from services.mysql.channels.replica_status import ReplicaStatus, select_status
 from services.mysql.connection import Row
 from services.mysql.errors import ConnectError
 from services.mysql.literals import quoted_file
-from services.mysql.polling.channels_from_rows import default_channel
 from services.mysql.polling.instance_from_answers import parse_binlog_start
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -29,10 +29,10 @@ _PAGE_SIZE = 500
 _MAX_PAGES = 40
 
 
-async def channel_of(session: FencedSession) -> Row | None:
-    """Return the channel's status row with text values, or None if no channel is configured."""
+async def channel_of(session: FencedSession) -> ReplicaStatus | None:
+    """Return the channel's status, or None if no channel is configured."""
     (channels,) = await session.read_as_strings(session.dialect.replica_status)
-    return default_channel(channels, session.dialect.channel)
+    return select_status(channels, session.dialect.channel)
 
 
 def parse_set(session: FencedSession, text: object) -> TransactionSet:
@@ -40,11 +40,11 @@ def parse_set(session: FencedSession, text: object) -> TransactionSet:
     return parse_gtids(str(text or ""), mariadb=session.dialect.mariadb)
 
 
-async def channel_and_executed(session: FencedSession) -> tuple[Row | None, TransactionSet]:
+async def channel_and_executed(session: FencedSession) -> tuple[ReplicaStatus | None, TransactionSet]:
     """Read the channel status and the executed GTID set in one round trip, so that they are consistent."""
     dialect = session.dialect
     channels, rows = await session.read_all(dialect.replica_status, _executed_query(session))
-    return default_channel(channels, dialect.channel), parse_set(session, rows[0]["executed"])
+    return select_status(channels, dialect.channel), parse_set(session, rows[0]["executed"])
 
 
 def _executed_query(session: FencedSession) -> str:
@@ -65,16 +65,16 @@ async def logged_gtids(master: FencedSession) -> TransactionSet:
 
 
 async def check_relay_log_safe(
-    step: Step, sessions: Sessions, session: FencedSession, channel: Row, executed: TransactionSet
+    step: Step, sessions: Sessions, session: FencedSession, channel: ReplicaStatus, executed: TransactionSet
 ) -> None:
     """Raise StepFailedError unless the new source can resend every unapplied transaction in the relay log."""
-    if session.dialect.mariadb and channel.get("Using_Gtid") == "No" and is_applier_behind(channel):
-        at, to = executed_position(channel), read_position(channel)
+    if session.dialect.mariadb and not channel.uses_gtid and channel.is_applier_behind:
+        at, to = channel.applied, channel.received
         raise StepFailedError(step, f"it does not use GTID, and has retrieved {to} but applied only {at}")
-    left = parse_set(session, retrieved_by(channel)) - executed
+    left = parse_set(session, channel.retrieved) - executed
     if not left:
         return
-    is_discarded = session.dialect.mariadb or channel["Replica_SQL_Running"] != "Yes"
+    is_discarded = session.dialect.mariadb or not channel.is_applying
     try:
         source = await sessions.on(step.source)
     except ConnectError:
@@ -101,11 +101,11 @@ async def keep_applier_running(step: Step, session: FencedSession) -> None:
     if not session.dialect.mariadb:
         return
     channel = await channel_of(session)
-    if channel is None or channel["Replica_IO_Running"] == "No" or channel["Replica_SQL_Running"] == "Yes":
+    if channel is None or channel.is_receiver_stopped or channel.is_applying:
         return
     await session.act(session.dialect.start_applier, step=str(step.number))
     deadline = time.monotonic() + _APPLIER_SECONDS
-    while channel is not None and channel["Replica_SQL_Running"] != "Yes" and time.monotonic() < deadline:
+    while channel is not None and not channel.is_applying and time.monotonic() < deadline:
         await asyncio.sleep(0.005)
         channel = await channel_of(session)
 
@@ -115,60 +115,37 @@ async def start_would_discard(session: FencedSession) -> str:
     if not session.dialect.mariadb:
         return ""
     channel, executed = await channel_and_executed(session)
-    if channel is None or channel.get("Using_Gtid") == "No":
+    if channel is None or not channel.uses_gtid:
         return ""
-    if channel["Replica_IO_Running"] != "No" or channel["Replica_SQL_Running"] != "No":
+    if not channel.is_receiver_stopped or channel.is_applying:
         return ""
-    return str(parse_set(session, retrieved_by(channel)) - executed)
+    return str(parse_set(session, channel.retrieved) - executed)
 
 
-def relay_log_positions(channel: Row) -> dict[str, str]:
+def relay_log_positions(channel: ReplicaStatus) -> dict[str, str]:
     """Return the options with which CHANGE MASTER keeps the relay log of a stopped MariaDB channel."""
     return {
         "USE_GTID": "no",
-        "LOG_FILE": quoted_file(str(channel["Source_Log_File"])),
-        "LOG_POS": str(int(channel["Read_Source_Log_Pos"])),
-        "RELAY_LOG_FILE": quoted_file(str(channel["Relay_Log_File"])),
-        "RELAY_LOG_POS": str(int(channel["Relay_Log_Pos"])),
+        "LOG_FILE": quoted_file(channel.received.log_file),
+        "LOG_POS": str(channel.received.log_pos),
+        "RELAY_LOG_FILE": quoted_file(channel.relay.log_file),
+        "RELAY_LOG_POS": str(channel.relay.log_pos),
     }
 
 
-def has_backlog(session: FencedSession, channel: Row, executed: TransactionSet) -> bool:
+def has_backlog(session: FencedSession, channel: ReplicaStatus, executed: TransactionSet) -> bool:
     """Return whether the relay log has unapplied events. After ``pin_relay_log``, only GTIDs reveal them."""
-    return is_applier_behind(channel) or bool(parse_set(session, retrieved_by(channel)) - executed)
-
-
-def is_applier_behind(channel: Row) -> bool:
-    """Return whether the executed position trails the read position, as when mid-transaction or stopped."""
-    return executed_position(channel) != read_position(channel)
-
-
-def executed_position(channel: Row) -> str:
-    return f"{channel['Relay_Source_Log_File']}:{channel['Exec_Source_Log_Pos']}"
-
-
-def read_position(channel: Row) -> str:
-    return f"{channel['Source_Log_File']}:{channel['Read_Source_Log_Pos']}"
-
-
-def retrieved_by(channel: Row) -> object:
-    return channel.get("Retrieved_Gtid_Set") or channel.get("Gtid_IO_Pos")
-
-
-def replicates_by_gtid(session: FencedSession, channel: Row) -> bool:
-    if session.dialect.mariadb:
-        return channel.get("Using_Gtid") != "No"
-    return str(channel.get("Auto_Position", 0)) == "1"
+    return channel.is_applier_behind or bool(parse_set(session, channel.retrieved) - executed)
 
 
 async def search_relay_log(
-    session: FencedSession, channel: Row, is_wanted: Callable[[Row], bool]
+    session: FencedSession, channel: ReplicaStatus, is_wanted: Callable[[Row], bool]
 ) -> list[Row] | None:
     """Search from the applier's position, and return the matches of the first page with any.
 
     Return [] if the relay log ends without a match, or None if it is too long to search.
     """
-    file, position, skipped = str(channel["Relay_Log_File"]), int(channel["Relay_Log_Pos"]), 0
+    file, position, skipped = channel.relay.log_file, channel.relay.log_pos, 0
     for _ in range(_MAX_PAGES):
         events = await session.read(
             session.dialect.relay_log_events(quoted_file(file), position, skip=skipped, limit=_PAGE_SIZE)

@@ -18,20 +18,17 @@ from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
     executed_on,
-    is_applier_behind,
     keep_applier_running,
     logged_gtids,
     parse_set,
     purged_on,
-    replicates_by_gtid,
-    retrieved_by,
 )
 from services.changes.steps.source_names import source_of
 from services.model.coordinates import INNODB_BINLOG_SUFFIX
 from services.model.keys import InstanceKey
 from services.model.mariadb_gtid import MariadbGtidSet
 from services.model.transactions import TransactionSet
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_file
 from services.mysql.session import FencedSession
@@ -49,7 +46,7 @@ async def apply_relay_log(step: Step, env: Environment) -> None:
     if channel is None:
         return
     number = str(step.number)
-    if channel["Replica_IO_Running"] != "No":
+    if not channel.is_receiver_stopped:
         await keep_applier_running(step, session)
         await session.act(session.dialect.stop_receiver, step=number, timeout=env.timing.stop)
     try:
@@ -61,7 +58,7 @@ async def apply_relay_log(step: Step, env: Environment) -> None:
             if not lost:
                 return
             reason = f"{reason}; its relay log cannot be discarded, because {lost}"
-        if channel["Replica_IO_Running"] != "No":
+        if not channel.is_receiver_stopped:
             with contextlib.suppress(MySQLError):
                 await session.act(session.dialect.start_receiver, step=number, timeout=env.timing.stop)
         raise StepFailedError(step, reason) from None
@@ -71,14 +68,14 @@ async def _wait_applied(step: Step, env: Environment, session: FencedSession) ->
     channel, executed = await channel_and_executed(session)
     if channel is None:
         return
-    if not replicates_by_gtid(session, channel):
+    if not channel.uses_gtid:
         await wait_relay_log_executed(step, env, session)
         return
-    retrieved = parse_set(session, retrieved_by(channel))
+    retrieved = parse_set(session, channel.retrieved)
     if retrieved <= executed:
         return
-    if int(channel.get("SQL_Delay") or 0) and not _must_apply_all(step):
-        raise NoProgressError(step, f"it is delayed by {channel['SQL_Delay']} s")
+    if channel.delay_seconds and not _must_apply_all(step):
+        raise NoProgressError(step, f"it is delayed by {channel.delay_seconds} s")
     if not _must_apply_all(step):  # do not wait for a replica that lags far behind
         env = replace(env, timing=replace(env.timing, drain_within=env.timing.no_progress))
     await wait_executed(replace(step, gtid_set=str(retrieved)), env, session)
@@ -94,9 +91,9 @@ async def why_relay_log_needed(env: Environment, session: FencedSession) -> str:
     channel, executed = await channel_and_executed(session)
     if channel is None:
         return ""
-    by_gtid = replicates_by_gtid(session, channel)
-    left = parse_set(session, retrieved_by(channel)) - executed
-    if not left and (by_gtid or not is_applier_behind(channel)):
+    by_gtid = channel.uses_gtid
+    left = parse_set(session, channel.retrieved) - executed
+    if not left and (by_gtid or not channel.is_applier_behind):
         return ""
     source = source_of(channel, env)
     source = InstanceKey(source.hostname.lstrip("/"), source.port)
@@ -111,14 +108,14 @@ async def why_relay_log_needed(env: Environment, session: FencedSession) -> str:
 
 
 async def _purged_backlog(
-    source: FencedSession, channel: Row, executed: TransactionSet, *, by_gtid: bool
+    source: FencedSession, channel: ReplicaStatus, executed: TransactionSet, *, by_gtid: bool
 ) -> str:
     """Name the transactions or the binary log that the replica would ask for and the source has purged."""
-    file = str(channel["Relay_Source_Log_File"] or "")
+    file = channel.applied.log_file
     if by_gtid and not source.dialect.mariadb:
         return str(await purged_on(source) - executed)
-    if by_gtid and not str(channel["Source_Log_File"]).endswith(INNODB_BINLOG_SUFFIX):
-        return await _first_purged_file(source, file or str(channel["Source_Log_File"]), str(executed))
+    if by_gtid and not channel.received.log_file.endswith(INNODB_BINLOG_SUFFIX):
+        return await _first_purged_file(source, file or channel.received.log_file, str(executed))
     logs = {str(row["Log_name"]) for row in await source.read("SHOW BINARY LOGS")}
     return "" if file in logs else file
 

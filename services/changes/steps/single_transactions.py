@@ -19,16 +19,14 @@ from services.changes.steps.relay_logs import (
     channel_and_executed,
     channel_of,
     executed_on,
-    executed_position,
-    replicates_by_gtid,
     search_relay_log,
 )
 from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.retrieved import why_relay_log_needed
 from services.model.gtid import GtidSet
 from services.model.mariadb_gtid import MariadbGtidSet
-from services.model.quoted_statements import without_passwords
 from services.model.transactions import TransactionSet
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.connection import Row
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.literals import quoted_text
@@ -72,7 +70,7 @@ async def _find_failed_transaction(step: Step, env: Environment, session: Fenced
     channel, executed = await channel_and_executed(session)
     if channel is None:
         raise StepFailedError(step, "it no longer has a replication channel")
-    if not int(channel["Last_SQL_Errno"]):
+    if not channel.sql_errno:
         return ""
     if not await _has_gtids(session, channel):
         return _position_label(channel)
@@ -86,15 +84,15 @@ async def _find_failed_transaction(step: Step, env: Environment, session: Fenced
     return pending[0]
 
 
-async def _has_gtids(session: FencedSession, channel: Row) -> bool:
+async def _has_gtids(session: FencedSession, channel: ReplicaStatus) -> bool:
     if session.dialect.mariadb:
-        return replicates_by_gtid(session, channel)
+        return channel.uses_gtid
     (row,) = await session.read("SELECT @@global.gtid_mode AS mode")
     return str(row["mode"]) == "ON"
 
 
-def _position_label(channel: Row) -> str:
-    return f"{_POSITION_TAG}{executed_position(channel)}"
+def _position_label(channel: ReplicaStatus) -> str:
+    return f"{_POSITION_TAG}{channel.applied}"
 
 
 async def _retry_with_one_worker(step: Step, env: Environment, session: FencedSession) -> None:
@@ -117,19 +115,22 @@ async def _retry_with_one_worker(step: Step, env: Environment, session: FencedSe
             await asyncio.sleep(env.timing.poll * 10)
     finally:
         await session.act(f"SET GLOBAL {workers} = {count}", step=number)
-    seen = int(before["Last_SQL_Errno"])
-    if channel and seen != STOPPED_BY_ANOTHER_WORKER and int(channel["Last_SQL_Errno"]) not in (0, seen):
-        errors = f"{channel['Last_SQL_Errno']}, previously {seen}"
-        why = without_passwords(str(channel["Last_SQL_Error"]))
-        raise StepFailedError(step, f"its SQL thread now fails with a different error ({errors}): {why}")
+    seen = before.sql_errno
+    if channel and seen != STOPPED_BY_ANOTHER_WORKER and channel.sql_errno not in (0, seen):
+        errors = f"{channel.sql_errno}, previously {seen}"
+        raise StepFailedError(
+            step, f"its SQL thread now fails with a different error ({errors}): {channel.sql_error}"
+        )
 
 
-def _has_failed(channel: Row) -> bool:
+def _has_failed(channel: ReplicaStatus) -> bool:
     """Return whether the applier has fully stopped with an error. The error can change as workers exit."""
-    return channel["Replica_SQL_Running"] == "No" and int(channel["Last_SQL_Errno"]) != 0
+    return not channel.is_applying and channel.sql_errno != 0
 
 
-async def _next_transactions(session: FencedSession, channel: Row, executed: TransactionSet) -> list[str]:
+async def _next_transactions(
+    session: FencedSession, channel: ReplicaStatus, executed: TransactionSet
+) -> list[str]:
     """Return the next unexecuted GTIDs after the applier's position, from one page of relay log events."""
 
     def is_unexecuted(event: Row) -> bool:

@@ -16,7 +16,7 @@ from services.changes.step_errors import StepFailedError
 from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
-from services.mysql.connection import Row
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.literals import quoted_host
 from services.mysql.protocol.server_identity import is_same_server
 from services.planning.plan import Step
@@ -33,13 +33,8 @@ def with_known_source_name(read: Instance, env: Environment) -> Instance:
     return read if known is None else replace(read, master_key=known)
 
 
-def configured_source(channel: Row) -> InstanceKey:
-    return InstanceKey(str(channel["Source_Host"]), int(channel["Source_Port"]))
-
-
-def source_of(channel: Row, env: Environment) -> InstanceKey:
-    key = configured_source(channel)
-    return env.state.names.get(key, key)
+def source_of(channel: ReplicaStatus, env: Environment) -> InstanceKey:
+    return env.state.names.get(channel.source, channel.source)
 
 
 async def source_endpoint(step: Step, env: Environment) -> InstanceKey:

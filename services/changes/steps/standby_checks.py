@@ -16,13 +16,13 @@ from services.changes.steps.external_channels import (
     unapplied_part,
 )
 from services.changes.steps.external_sources import connect_to_source, external_account, external_status
-from services.changes.steps.relay_logs import executed_on, parse_set, read_position, retrieved_by
+from services.changes.steps.relay_logs import executed_on, parse_set
 from services.model.advice import Command
 from services.model.external_channel import ExternalChannel
 from services.model.gtid_text import format_gtids
 from services.model.transactions import TransactionSet
+from services.mysql.channels.replica_status import NO_STATUS, ReplicaStatus
 from services.mysql.connection import Connection
-from services.mysql.dialect import modern_columns
 from services.mysql.errors import MySQLError, StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -91,9 +91,9 @@ async def _compare(step: Step, env: Environment, channel: ExternalChannel) -> _C
     missing = None
     if last.written is None:
         notes.append(f"it is unknown which transactions {key} has not received from {source}: {last.error}")
-        is_active = bool(before and status and read_position(before) != read_position(status))
+        is_active = bool(before and status and before.received != status.received)
     else:
-        missing = last.written - executed - parse_set(session, retrieved_by(status or {}))
+        missing = last.written - executed - parse_set(session, (status or NO_STATUS).retrieved)
         state = f"has not received {format_gtids(missing)}" if missing else "has received all transactions"
         notes.append(f"{key} {state} from {source}")
         is_active = last.is_writable or first.written != last.written
@@ -101,7 +101,7 @@ async def _compare(step: Step, env: Environment, channel: ExternalChannel) -> _C
         notes.append(
             f"make sure that {source} is not the replica of a writer: {channel.user} lacks REPLICATION CLIENT"
         )
-    is_receiving = status is not None and status["Replica_IO_Running"] == "Yes"
+    is_receiving = status is not None and status.is_receiving
     if last.is_replicating or last.peers:
         why = (
             "is a replica, and its source may take writes: stop those first"
@@ -156,7 +156,7 @@ async def _is_replicating(connection: Connection, timeout: float) -> bool | None
     for statement in ("SHOW REPLICA STATUS", "SHOW SLAVE STATUS"):
         with suppress(StatementError):
             (rows,) = await connection.query(statement, timeout=timeout)
-            return any(row["Replica_IO_Running"] != "No" for row in map(modern_columns, rows))
+            return any(not ReplicaStatus.of(row).is_receiver_stopped for row in rows)
     return None
 
 

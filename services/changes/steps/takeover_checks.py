@@ -18,7 +18,7 @@ from services.changes.steps.gap_check import without_source_history
 from services.changes.steps.promotion_actions import read_closed_warning
 from services.changes.steps.relay_logs import channel_of, executed_on
 from services.host import round_trips
-from services.model.quoted_statements import without_passwords
+from services.mysql.channels.replica_status import NO_STATUS
 from services.mysql.connection import Row
 from services.mysql.literals import quoted_file, quoted_text
 from services.mysql.session import FencedSession
@@ -75,10 +75,10 @@ async def catch_up(step: Step, env: Environment, new: FencedSession, old: Fenced
 async def _time_to_reach(step: Step, env: Environment, new: FencedSession, position: str) -> float:
     began = time.monotonic()
     while not await wait_for_position(step, new, position, _SLICE_SECONDS):
-        waited, channel = time.monotonic() - began, await channel_of(new) or {}
+        waited, channel = time.monotonic() - began, await channel_of(new) or NO_STATUS
         await env.supervisor.reconsider(step, waited)
-        if channel.get("Replica_SQL_Running") != "Yes" and step.kind is not StepKind.SET_GROUP_PRIMARY:
-            why = without_passwords(str(channel.get("Last_SQL_Error") or "no error"))
+        if not channel.is_applying and step.kind is not StepKind.SET_GROUP_PRIMARY:
+            why = channel.sql_error or "no error"
             raise StepFailedError(step, f"its SQL thread has stopped: {why}")
         if waited > env.timing.catch_up:
             late = f"it has not reached the position that {step.source} had {waited:.0f} s ago"

@@ -30,6 +30,7 @@ from services.model.advice import Command
 from services.model.commit_wait import WaitCause
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import NO_KEY
+from services.mysql.channels.replica_status import NO_STATUS
 from services.mysql.errors import StatementError
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
@@ -108,7 +109,7 @@ async def acknowledge_received(step: Step, env: Environment) -> None:
     if step.number in env.state.decided:  # it was interrupted, perhaps with its threads stopped
         await resume_gtid(step, env)
         return
-    if (await channel_of(replica) or {}).get("Using_Gtid") == "Current_Pos":
+    if (await channel_of(replica) or NO_STATUS).gtid_mode == "Current_Pos":
         remark("waiting commits are not released, because it uses MASTER_USE_GTID=current_pos")
         return
     await _check_applier(step, env, replica)
@@ -136,15 +137,15 @@ async def _check_applier(step: Step, env: Environment, replica: FencedSession) -
     """Fail if the relay log is not applied promptly. Commits would wait while the IO thread is stopped."""
     deadline, received = time.monotonic() + _APPLY_SECONDS, None
     while time.monotonic() < deadline and (channel := await channel_of(replica)) is not None:
-        received = received or _position(channel["Source_Log_File"], channel["Read_Source_Log_Pos"])
-        if _position(channel["Relay_Source_Log_File"], channel["Exec_Source_Log_Pos"]) >= received:
+        received = received or _position(channel.received)
+        if _position(channel.applied) >= received:
             return
         await asyncio.sleep(10 * env.timing.poll)
     raise StepFailedError(step, f"it has not applied its relay log within {_APPLY_SECONDS:g} s")
 
 
-def _position(file: object, offset: int) -> tuple[int, int]:
-    return BinlogCoordinates(str(file), 0).file_number or 0, int(offset)
+def _position(place: BinlogCoordinates) -> tuple[int, int]:
+    return place.file_number or 0, place.log_pos
 
 
 async def _can_reconnect(step: Step, env: Environment) -> bool:
@@ -153,6 +154,6 @@ async def _can_reconnect(step: Step, env: Environment) -> bool:
         return False
     replica = await env.sessions.on(step.instance)
     channel = await channel_of(replica)
-    if channel is None or replica.several_sources or channel["Using_Gtid"] != "Slave_Pos":
+    if channel is None or replica.several_sources or channel.gtid_mode != "Slave_Pos":
         return False
-    return channel["Replica_SQL_Running"] == "Yes" and not int(channel["SQL_Delay"])
+    return channel.is_applying and not channel.delay_seconds

@@ -8,17 +8,20 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
-from services.model.channel import GROUP_CHANNELS, Channel, ChannelTls, ThreadState, channel_fields
-from services.model.coordinates import NO_COORDINATES, BinlogCoordinates
+from services.model.channel import Channel, ChannelTls, ThreadState, channel_fields
+from services.model.coordinates import NO_COORDINATES
 from services.model.instance import Instance
 from services.model.instance_fields import with_fields
-from services.model.keys import NO_KEY, shared_key
-from services.model.quoted_statements import without_passwords
+from services.model.keys import NO_KEY
+from services.mysql.channels.replica_status import (
+    Receiver,
+    ReplicaStatus,
+    default_row,
+)
 from services.mysql.clients.processes import (
     Process,
 )
 from services.mysql.connection import Row
-from services.mysql.dialect import modern_columns
 from services.mysql.protocol.column_values import flag, strip_newlines, text
 
 _FILTERS = (
@@ -44,12 +47,8 @@ _TLS_COLUMNS = (
     "Source_TLS_Version",
     "Source_public_key_path",
 )
-_THREAD_STATE_COLUMNS = (
-    "Replica_IO_State",
-    "Slave_IO_State",
-    "Replica_SQL_Running_State",
-    "Slave_SQL_Running_State",
-)
+_THREAD_STATE_COLUMNS = ("Replica_IO_State", "Replica_SQL_Running_State")
+_RECEIVER_STATES = {Receiver.RUNNING: ThreadState.RUNNING, Receiver.STOPPED: ThreadState.STOPPED}
 DISK_FULL_STATES = frozenset({"Waiting for disk space", "Waiting for someone to free space"})
 LOCK_WAIT_STATES = frozenset(
     f"Waiting for {kind} lock"
@@ -63,13 +62,12 @@ _NO_CHANNEL: dict[str, Any] = {name: getattr(_BLANK, name) for name in channel_f
 
 
 def apply_replica_status(instance: Instance, rows: Sequence[Row]) -> Instance:
-    modern = [modern_columns(row) for row in rows]
-    row = _default_row(modern)
+    row = default_row(rows)
     own_id = instance.server_id if len(rows) == 1 else None
-    channels = tuple(channel_from_row(status, own_id) for status in modern)
+    channels = tuple(channel_from_status(ReplicaStatus.of(status), own_id) for status in rows)
     if row is None:
         return with_fields(instance, {**_NO_CHANNEL, "channels": channels})
-    channel = next(channel for channel, status in zip(channels, modern, strict=True) if status is row)
+    channel = next(channel for channel, status in zip(channels, rows, strict=True) if status is row)
     return with_fields(instance, {"channels": channels, **channel_fields(channel)})
 
 
@@ -93,64 +91,40 @@ def apply_worker_states(instance: Instance, threads: Sequence[Process]) -> Insta
     return with_fields(instance, {"applier_lock_wait": wait}) if wait else instance
 
 
-def _positions(row: Row) -> dict[str, Any]:
-    behind = row.get("Seconds_Behind_Source")
-    return {
-        "read_coordinates": _coordinates(row["Source_Log_File"], row["Read_Source_Log_Pos"]),
-        "exec_coordinates": _coordinates(row["Relay_Source_Log_File"], row["Exec_Source_Log_Pos"]),
-        "relaylog_coordinates": _coordinates(row["Relay_Log_File"], row["Relay_Log_Pos"], is_relay=True),
-        "retrieved_gtid_set": strip_newlines(row.get("Retrieved_Gtid_Set")),
-        "gtid_io_pos": text(row.get("Gtid_IO_Pos")),
-        "seconds_behind_master": None if behind is None else max(0, int(behind)),
-    }
-
-
-def default_channel(rows: Sequence[Row], name: str | None = None) -> Row | None:
-    """Return the status row of the named channel or else the default channel, with MySQL 8.4 column names.
-
-    The default channel is the one that the API reports: the last channel, as in orchestrator. On MariaDB it
-    is the unnamed connection, which is the only one that SHOW REPLICA STATUS lists.
-    """
-    channels = [modern_columns(row) for row in rows]
-    if name is not None:
-        return next((row for row in channels if _channel_name(row) == name), None)
-    return _default_row(channels)
-
-
-def _default_row(channels: list[Row]) -> Row | None:
-    unnamed = [row for row in channels if row.get("Connection_name") == ""]
-    ours = [row for row in channels if not _channel_name(row).startswith(GROUP_CHANNELS)]
-    return unnamed[0] if unnamed else ours[-1] if ours else None
-
-
-def channel_from_row(row: Row, own_id: int | None = None) -> Channel:
-    """Build a channel from a row with MySQL 8.4 column names. Pass ``own_id`` only for a sole channel."""
+def channel_from_status(status: ReplicaStatus, own_id: int | None = None) -> Channel:
+    """Pass ``own_id`` only for a sole channel."""
+    row = status.columns
     by_server = ("Replicate_Ignore_Server_Ids",) if _ignores_servers(row, own_id) else ()
-    filters = format_filter_rules(row, (*_FILTERS, *by_server))
+    filters, behind = format_filter_rules(row, (*_FILTERS, *by_server)), row.get("Seconds_Behind_Source")
     return Channel(
-        name=_channel_name(row),
-        master_key=shared_key(str(row["Source_Host"]), int(row["Source_Port"])),
-        source_host=str(row["Source_Host"]),
+        name=status.name,
+        master_key=status.source,
+        source_host=status.source.hostname,
         master_uuid=str(row.get("Source_UUID", "No")),
-        master_server_id=int(row.get("Source_Server_Id") or 0),
+        master_server_id=status.source_server_id,
         user=text(row.get("Source_User")),
-        receiver_state=_thread_state(row["Replica_IO_Running"]),
-        applier_state=_thread_state(row["Replica_SQL_Running"]),
-        last_io_error=text(row["Last_IO_Error"]),
-        last_io_errno=int(row["Last_IO_Errno"]),
-        last_sql_error=without_passwords(text(row["Last_SQL_Error"])),
-        last_sql_errno=int(row["Last_SQL_Errno"]),
+        receiver_state=_RECEIVER_STATES.get(status.receiver, ThreadState.OTHER),
+        applier_state=ThreadState.RUNNING if status.is_applying else ThreadState.STOPPED,
+        last_io_error=status.io_error,
+        last_io_errno=status.io_errno,
+        last_sql_error=status.sql_error,
+        last_sql_errno=status.sql_errno,
         waits_for_disk_space=_waits_for_disk_space(row),
         applier_lock_wait=_lock_wait(map(row.get, _THREAD_STATE_COLUMNS)),
-        using_oracle_gtid=str(row.get("Auto_Position", 0)) == "1",
-        using_mariadb_gtid=str(row.get("Using_Gtid", "No")) != "No",
+        using_oracle_gtid=status.has_auto_position,
+        using_mariadb_gtid=status.gtid_mode != "No",
         has_replication_filters=bool(filters),
         replication_filters=filters,
-        sql_delay_seconds=int(row.get("SQL_Delay") or 0),
+        sql_delay_seconds=status.delay_seconds,
         allow_tls=row.get("Source_SSL_Allowed") == "Yes",
         get_source_public_key=_optional_flag(row, "Get_Source_public_key"),
         tls=_channel_tls(tuple(map(row.get, _TLS_COLUMNS))),
-        **_positions(row),
+        read_coordinates=status.received if status.received.log_file else NO_COORDINATES,
+        exec_coordinates=status.applied if status.applied.log_file else NO_COORDINATES,
+        relaylog_coordinates=status.relay,
+        retrieved_gtid_set=strip_newlines(row.get("Retrieved_Gtid_Set")),
+        gtid_io_pos=text(row.get("Gtid_IO_Pos")),
+        seconds_behind_master=None if behind is None else max(0, int(behind)),
     )
 
 
@@ -207,10 +181,6 @@ def apply_gtid_assignment(instance: Instance, names: Collection[str]) -> Instanc
     return with_fields(instance, {"channels": channels})
 
 
-def _channel_name(row: Row) -> str:
-    return text(row.get("Channel_Name", row.get("Connection_name")))
-
-
 def format_filter_rules(row: Row, columns: Sequence[str]) -> str:
     """Format the filter rules in the given columns as a string that is independent of the rules' order."""
     rules = ((name, re.findall(r"\([^)]*\)|[^,]+", text(row[name]))) for name in columns if row.get(name))
@@ -226,13 +196,3 @@ def _ignores_servers(row: Row, own_id: int | None) -> bool:
 
 def _optional_flag(row: Row, column: str) -> bool | None:
     return flag(row[column]) if column in row else None
-
-
-def _thread_state(value: Any) -> ThreadState:
-    return {"Yes": ThreadState.RUNNING, "No": ThreadState.STOPPED}.get(str(value), ThreadState.OTHER)
-
-
-def _coordinates(file: Any, position: Any, *, is_relay: bool = False) -> BinlogCoordinates:
-    if not file and not is_relay:
-        return NO_COORDINATES
-    return BinlogCoordinates(str(file or ""), int(position or 0), is_relay)

@@ -7,15 +7,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from services.model.addresses import endpoint_matches
 from services.model.external_channel import ExternalChannel
-from services.model.keys import InstanceKey
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES
 from services.mysql.channels.channel_columns import unknown_settings, unsupported_settings
 from services.mysql.channels.channel_options import parse_channel_options
+from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.channels.replication_filters import filters_of, server_filters
 from services.mysql.connection import Row
 from services.mysql.dialect import Dialect, modern_columns
 from services.mysql.literals import is_quotable
-from services.mysql.polling.channels_from_rows import channel_from_row
+from services.mysql.polling.channels_from_rows import channel_from_status
 from services.mysql.polling.poll_queries import Topic
 from services.mysql.protocol.column_values import flag, named_values, text
 
@@ -25,16 +25,14 @@ _ACCOUNT = re.compile(r"'[^'\\]*'@'[^'\\]*'")
 
 def are_external(rows: Sequence[Row], patterns: Sequence[str]) -> bool:
     """Return whether a server replicates, and only from external sources."""
-    sources = (
-        InstanceKey(str(row["Source_Host"]), int(row["Source_Port"])) for row in map(modern_columns, rows)
-    )
+    sources = (ReplicaStatus.of(row).source for row in rows)
     return bool(patterns and rows) and all(endpoint_matches(patterns, source) for source in sources)
 
 
-def external_channel(status: Row, answers: Mapping[Topic, list[Row]], dialect: Dialect) -> ExternalChannel:
+def external_channel(columns: Row, answers: Mapping[Topic, list[Row]], dialect: Dialect) -> ExternalChannel:
     """Describe the channel of one status row, given all results of the poll."""
-    row, variables = modern_columns(status), answers[Topic.VARIABLES][0]
-    channel = channel_from_row(row)
+    status, variables = ReplicaStatus.of(columns), answers[Topic.VARIABLES][0]
+    channel, row = channel_from_status(status), dict(status.columns)
     for more in (*answers.get(Topic.CONNECTION_SETTINGS, ()), *answers.get(Topic.APPLIER_SETTINGS, ())):
         row |= modern_columns(more) if more["CHANNEL_NAME"] == channel.name else {}
     origins = {part.partition(":")[0].strip() for part in channel.retrieved_gtid_set.split(",")}
@@ -48,7 +46,7 @@ def external_channel(status: Row, answers: Mapping[Topic, list[Row]], dialect: D
             obstacle = (
                 f"both servers write to GTID domain {domain}; set another gtid_domain_id on all members"
             )
-    if not channel.using_oracle_gtid and not channel.using_mariadb_gtid:
+    if not status.uses_gtid:
         option = "MASTER_USE_GTID = slave_pos" if "Using_Gtid" in row else "SOURCE_AUTO_POSITION = 1"
         obstacle = f"it does not use GTID; set {option} on it"
     options, unsupported = dict(_options(row)), unsupported_settings(row)
@@ -71,9 +69,9 @@ def external_channel(status: Row, answers: Mapping[Topic, list[Row]], dialect: D
         skipped=skipped_positions(answers.get(Topic.EXTERNAL_POSITIONS, ())),
         unsupported=unsupported,
         unknown=unknown_settings(row),
-        receives=row["Replica_IO_Running"] != "No" or bool(channel.last_io_errno),
-        applies=row["Replica_SQL_Running"] != "No" or bool(channel.last_sql_errno),
-        is_stopped=row["Replica_IO_Running"] == row["Replica_SQL_Running"] == "No",
+        receives=not status.is_receiver_stopped or bool(status.io_errno),
+        applies=status.is_applying or bool(status.sql_errno),
+        is_stopped=status.is_stopped,
         origins=tuple(sorted(origins - {"", "0"})),
         error=channel.last_sql_error or channel.last_io_error,
         obstacle=obstacle,

@@ -9,10 +9,14 @@ from typing import NamedTuple
 from services.changes.steps.client_sessions import WAITING_COMMITS
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.mysql.channels.replica_status import (
+    NO_STATUS,
+    channel_name,
+    select_status,
+)
 from services.mysql.connection import Connection, Login
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, MySQLError, StatementError
-from services.mysql.polling.channels_from_rows import default_channel
 from services.mysql.protocol.admin_port import AdminPort
 
 _TIMEOUT_SECONDS = 2.0
@@ -54,20 +58,17 @@ class TrafficMonitor:
         if self._connection is None:
             self._connection = await Connection.open(replica.key, self._login, timeout=_TIMEOUT_SECONDS)
         (rows,) = await self._connection.query(dialect.channels, timeout=_TIMEOUT_SECONDS)
-        channel = default_channel(rows, replica.channel_name) or {}
-        counters = channel
+        status = select_status(rows, replica.channel_name) or NO_STATUS
+        counters = status.columns
         if dialect.received_heartbeats:
             with contextlib.suppress(StatementError):  # SELECT on performance_schema is optional
                 (rows,) = await self._connection.query(dialect.received_heartbeats, timeout=_TIMEOUT_SECONDS)
-                counters = default_channel(rows, replica.channel_name) or {}
-        return _Reading(
-            f"{channel.get('Source_Host')}:{channel.get('Source_Port')}",
-            channel.get("Replica_IO_Running") == "Yes",
-            ":".join(
-                str(channel.get(name)) for name in ("Source_Log_File", "Read_Source_Log_Pos", "Gtid_IO_Pos")
-            ),
+                counters = next((row for row in rows if channel_name(row) == replica.channel_name), {})
+        position, heartbeats = (
+            f"{status.received} {status.retrieved}",
             counters.get("Replica_received_heartbeats"),
         )
+        return _Reading(str(status.source), status.is_receiving, position, heartbeats)
 
     def close(self) -> None:
         if self._connection is not None:
