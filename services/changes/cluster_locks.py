@@ -65,7 +65,8 @@ class ClusterLocks:
     def release(self, lock: ClusterLock) -> None:
         """Release the lock. If a failover is waiting for it, poll the failed master again immediately."""
         for hold in lock.holds:
-            del self._locks[hold.cluster]
+            if self._locks.get(hold.cluster) is lock:  # or a failover has preempted it
+                del self._locks[hold.cluster]
             hold.end()
         if lock.failed_master != NO_KEY:
             self._poll_again(lock.failed_master)

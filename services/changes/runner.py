@@ -8,6 +8,7 @@
 6. Record it for ``explain``, store its outcome, and start the post-change hooks.
 
 A change that is interrupted after step 2 stays open in the store, and ``resume`` continues it at step 5.
+``attempt`` has only steps 1 and 5, for steps that are repeated too often to be journalled.
 """
 
 from __future__ import annotations
@@ -16,24 +17,27 @@ import asyncio
 import math
 import secrets
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
+
+import structlog
 
 from services.analysis.no_recovery_reasons import OBSERVING, blocked_by
 from services.analysis.outdated_polls import evidence_for
 from services.changes.change import Change, ChangeObserver, ChangeRun, Conclusion, Registration, Resume
 from services.changes.client_traffic import Clients
 from services.changes.cluster_locks import ClusterLock, ClusterLocks
-from services.changes.cluster_states import ClusterStates, State
+from services.changes.cluster_states import ClusterStates, State, cluster_state_key
 from services.changes.cluster_view import ClusterView
 from services.changes.commit_locks import CommitLocks
 from services.changes.deposed_locks import DeposedLocks
-from services.changes.environment import Environment
+from services.changes.environment import ChangeState, Environment
 from services.changes.environments import Environments
 from services.changes.errors import ChangeInterruptedError, ChangeRefusedError
+from services.changes.executor import Executor
 from services.changes.hooks import RecoveryHooks
 from services.changes.journal.explanation import RECORD_KIND, record_to_json
 from services.changes.journal.plans import read_plans
@@ -41,7 +45,8 @@ from services.changes.journal.reply_warning import WARNING_KIND
 from services.changes.journal.store_journal import StoreJournal
 from services.changes.open_restarts import OpenRestarts
 from services.changes.results import ChangeResult
-from services.changes.step_errors import ExecutionError
+from services.changes.step_errors import ExecutionError, StepFailedError
+from services.changes.steps.source_names import alias_map
 from services.cluster_record.lost_data import describe_data_loss, master_before_data_loss
 from services.config import EffectiveSettings, Settings, settings_for
 from services.host.tasks import TaskSet
@@ -49,10 +54,12 @@ from services.host.times import seconds_until, utc_now
 from services.integrations.publish.hook_context import HookContext
 from services.model.advice import Advice, Command
 from services.model.advice_kinds import AdviceKind
-from services.model.keys import InstanceKey
-from services.model.records.recoveries import JournalPhase, Recovery
+from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.recoveries import AuditEntry, JournalPhase, Recovery
 from services.mysql.session import LeaderLease, LeaseEndedError
 from services.mysql.watching.standby import StandbyConnections
+from services.planning.operations.kinds import Driver, kind_of
+from services.planning.plan import Step
 from services.policies.recovery import hook_policy
 from services.store.errors import ClusterBlockedError, ClusterBusyError, StoreError, StoreTimeoutError
 from services.store.store import Store
@@ -61,6 +68,7 @@ _SETTLE_SECONDS = 1.2
 """How long a new term delays its first change if any server neither responds nor refuses connections. A
 paused earlier Leader's session on that server expires after 1 s (``wait_timeout``)."""
 _INTERRUPTIONS = (ExecutionError, LeaseEndedError, StoreError)
+_log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True, eq=False)
@@ -84,6 +92,11 @@ class ActiveChange:
             raise ChangeInterruptedError(
                 f"it was interrupted and will be completed or rolled back: {error}"
             ) from None
+
+
+class Attempt(NamedTuple):
+    state: ChangeState
+    failures: dict[InstanceKey, str]
 
 
 class ChangeRunner:
@@ -176,6 +189,61 @@ class ChangeRunner:
         lock = self.locks.acquire([recovery.analysis_entry.cluster_id], recovery.type, State.RESUMING)
         active = ActiveChange(None, lock)
         return self._spawn(active, self._resume(active, recovery, resume, lease))
+
+    async def attempt(
+        self, steps: Sequence[Step], view: ClusterView, lease: LeaderLease, *, master: InstanceKey = NO_KEY
+    ) -> Attempt:
+        """Lock the cluster, and run steps that store their own progress. Raises ClusterLockedError.
+
+        A failover or a witness test cancels them instead of waiting. With ``master``, they run only if that
+        is the stored master, and no interrupted change may have promoted another server.
+        """
+        lock = self.locks.acquire([cluster_state_key(view.cluster)], "DurabilityPolicy", State.UNBLOCKING)
+        env = self.unregistered_environment(view, lease)
+        task = asyncio.ensure_future(self.run_steps(steps, view, env, master=master))
+        lock.holds[0].on_preempted = task.cancel
+        task.add_done_callback(lambda _: self.locks.release(lock))
+        try:
+            await asyncio.wait({task})
+        finally:
+            task.cancel()
+        return Attempt(env.state, {} if task.cancelled() else task.result())
+
+    async def run_steps(
+        self, steps: Sequence[Step], view: ClusterView, env: Environment, *, master: InstanceKey = NO_KEY
+    ) -> dict[InstanceKey, str]:
+        """Run an attempt's steps without the lock, and return why optional ones failed."""
+        env.state.before.update({server.key: server for server in view.instances})
+        env.state.names.update(alias_map(view.instances))
+        env.sessions.register_instances(view.instances)
+        try:
+            if master != NO_KEY:
+                if not await env.cluster.is_master(master) or await self._has_open_change(view):
+                    return {}
+                await env.sessions.use_spare(master)
+            return await Executor(env).run(steps)
+        except (StepFailedError, LeaseEndedError) as error:  # the cluster's findings show the cause
+            _log.debug("attempt ended", cluster=view.cluster.name, reason=str(error))
+            return {}
+        finally:
+            await env.sessions.close()
+
+    async def _has_open_change(self, view: ClusterView) -> bool:
+        return any(
+            entry.recovery.analysis_entry.cluster_id == view.cluster.id
+            and kind_of(entry.recovery.type).driver is not Driver.REBUILD
+            for entry in await self.store.journal.open_recoveries()
+        )
+
+    async def report(
+        self, kind: str, facts: Sequence[str], key: InstanceKey, view: ClusterView | None
+    ) -> None:
+        """Log and audit what the policy has done outside a registered change, if anything."""
+        if facts:
+            message = f"DurabilityPolicy: {'; '.join(facts)}"
+            self.observer.event("operation", message, key, view.cluster.name if view else "")
+            with suppress(StoreError):
+                await self.store.audit.add(AuditEntry(at=utc_now(), type=kind, instance=key, message=message))
 
     async def stop(self) -> None:
         """Cancel all running changes and hooks. The next term resumes any that are unfinished."""

@@ -27,10 +27,14 @@ class Attempts:
     def is_due(self, subject: Hashable) -> bool:
         return subject not in self._running and time.monotonic() >= self._pauses.get(subject, (0.0, 0.0))[0]
 
-    def postpone(self, subject: Hashable, longest: float) -> None:
+    def is_retrying(self, subject: Hashable) -> bool:
+        """Return whether the subject was postponed so recently that its backoff has not been reset."""
+        return subject in self._pauses and time.monotonic() < self._pauses[subject][0] + _RESET_SECONDS
+
+    def postpone(self, subject: Hashable, longest: float, first: float = 1.0) -> None:
         now = time.monotonic()
         self._pauses = {key: pause for key, pause in self._pauses.items() if now < pause[0] + _RESET_SECONDS}
-        length = min(2 * self._pauses.get(subject, (0.0, 0.5))[1], longest)
+        length = min(2 * self._pauses.get(subject, (0.0, first / 2))[1], longest)
         self._pauses[subject] = now + length, length
 
     def succeeded(self, subject: Hashable) -> None:
