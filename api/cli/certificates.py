@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from api.cli.setup.files import locked_folder, write_file
-from api.cli.setup.terminal import SetupError
 from services.host.certificate_authority import KeyPair, issue, new_authority
 from services.model.addresses import is_address
+from services.planning.setup.model import SetupError
 
 CA, CERTIFICATE, KEY = "ca.pem", "node.pem", "node.key"
 _CA_KEY = "ca.key"

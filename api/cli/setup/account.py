@@ -9,7 +9,6 @@ from dataclasses import replace
 from api.cli.setup.administrator import LOGIN_KEYS, Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
-from api.cli.setup.terminal import SetupError
 from services.config import Settings
 from services.inspection.setup_survey import all_grants, read_setup
 from services.model.instance import Instance
@@ -18,8 +17,9 @@ from services.mysql.dialect import dialect_for
 from services.mysql.errors import TLS_FAILED, MySQLError, StatementError
 from services.mysql.literals import quoted_text
 from services.planning.credentials import CREDENTIALS_QUERY
-from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
+from services.planning.setup.model import Action, Need, ServerSetup, SetupError, SetupStep
 from services.planning.setup.proxy_account import uses_sha2_check
+from services.planning.setup.statements import Sql
 from services.policies.logins import login
 
 _SECONDS = 10.0
@@ -94,7 +94,7 @@ class NodeAccount:
     def steps(self) -> list[SetupStep]:
         """A GRANT would stop a replica that lacks the account, so it is created there too."""
         text = "create the node's account, with the saved password"
-        line = f"CREATE USER IF NOT EXISTS {self.name} IDENTIFIED BY '…' PASSWORD EXPIRE NEVER"
+        line = Sql.CREATE_USER(f"{self.name} IDENTIFIED BY '…'")
         cost = _LOGGED if self._master.is_mariadb else ""
         step = SetupStep(
             Action.SQL, text, (self._master.key,), (line,), cost=cost, need=Need.ACCOUNT_PASSWORD
@@ -103,7 +103,7 @@ class NodeAccount:
 
     def create(self) -> None:
         def identify(by: str) -> None:
-            statement = f"CREATE USER IF NOT EXISTS {self.name} IDENTIFIED {by} PASSWORD EXPIRE NEVER"
+            statement = str(Sql.CREATE_USER(f"{self.name} IDENTIFIED {by}"))
             self._admin.run(self._master.key, [statement], has_secret=True)
 
         if self._master.is_mariadb:  # it logs the statement as it is

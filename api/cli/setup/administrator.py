@@ -9,16 +9,18 @@ from functools import partial
 from typing import Any
 
 from api.cli.setup.options import Options
-from api.cli.setup.terminal import SetupError, ask, ask_secret, has_terminal, say
+from api.cli.setup.terminal import ask, ask_secret, has_terminal, say
 from services.config import FrozenMap, Secret, Settings
 from services.config.credentials import read_credentials
 from services.model.addresses import is_allowed
+from services.model.exempt_account import ExemptAccount
 from services.model.instance import CheckOutcome, Instance
 from services.model.keys import InstanceKey
-from services.mysql.clients.exempt_accounts import ExemptAccount, read_exempt_accounts
+from services.mysql.clients.exempt_accounts import read_exempt_accounts
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import ConnectError, secret_statement
+from services.planning.setup.model import SetupError
 from services.policies.logins import login
 
 LOGIN_KEYS = tuple(

@@ -15,12 +15,13 @@ from typing import Any
 
 from api.cli.client.endpoint import PACKAGED_CONFIG
 from api.cli.setup.files import write_file
-from api.cli.setup.terminal import SetupError, say
+from api.cli.setup.terminal import say
 from services.config import LoadedConfiguration, from_mapping
 from services.config.environment_file import read_environment
 from services.config.files import read_json_object, read_text
 from services.config.key_names import canonical_name
 from services.host.files import exists
+from services.planning.setup.model import SetupError
 
 _PASSWORD_LENGTH = 32
 """The limit of a replication password."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from api.cli.check_report import survey_all
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.options import Options
-from api.cli.setup.terminal import SetupError, confirm, has_terminal
+from api.cli.setup.terminal import confirm, has_terminal
 from services.config import Settings
 from services.host.lookups import addresses_of
 from services.model.addresses import endpoint_matches, is_allowed
@@ -20,6 +20,7 @@ from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.model.reported_replica import ReportedReplica
 from services.monitoring.inventory import Inventory
+from services.planning.setup.model import SetupError
 
 _NEEDS_ALL = "setup needs all servers of the cluster"
 _MAX_SURVEYS = 20

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from api.cli.setup.terminal import SetupError
 from services.host.files import opened_folder, replace_file
+from services.planning.setup.model import SetupError
 
 _SERVICE_GROUP = "orchestray"
 

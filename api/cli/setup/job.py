@@ -8,14 +8,15 @@ from contextlib import suppress
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.planning import Proposal
-from api.cli.setup.terminal import SetupError, say
+from api.cli.setup.terminal import say
 from api.cli.setup.waits import WaitExpiredError, Waits
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.errors import MySQLError
 from services.planning.setup.configuration import keys_of
-from services.planning.setup.model import Action, Need, SetupStep
-from services.planning.setup.unattended import is_change, reversals
+from services.planning.setup.model import Action, Need, SetupError, SetupStep
+from services.planning.setup.statements import STARTS, Statement, inverses, still_owed
+from services.planning.setup.unattended import is_change
 
 _BRIEF_SECONDS = 30.0
 
@@ -25,7 +26,7 @@ class Job:
         self._proposal, self._admin, self._config = proposal, admin, config
         self._waits = Waits(admin, proposal.found.servers)
         self._brief_waits = Waits(admin, proposal.found.servers, _BRIEF_SECONDS)
-        self._owed: dict[InstanceKey, list[str]] = {}
+        self._owed: dict[InstanceKey, list[Statement]] = {}
 
     def run(self, installed: Collection[InstanceKey]) -> None:
         """``installed`` has the servers that already have their option files."""
@@ -68,10 +69,10 @@ class Job:
             for replica in self._caught_up_replicas(running=True):  # a GRANT would stop one that lacks it
                 self._proposal.account.verify_on(replica)
             return
-        self._owed[key] = [*reversals(step.lines), *self._owed.get(key, ())]
+        self._owed[key] = [*inverses(step.statements), *self._owed.get(key, ())]
         self._admin.run(key, step.lines)
-        self._owed[key] = [owed for owed in self._owed[key] if not any(map(owed.startswith, step.lines))]
-        if any(line.startswith("START ") for line in step.lines):
+        self._owed[key] = still_owed(self._owed[key], step.statements)
+        if any(statement.kind in STARTS for statement in step.statements):
             self._brief_waits.for_receiver(key)
 
     def _wait(self, step: SetupStep) -> None:
@@ -86,6 +87,6 @@ class Job:
         for key, statements in self._owed.items():
             for statement in statements:
                 try:
-                    self._admin.run(key, [statement])
+                    self._admin.run(key, [str(statement)])
                 except (MySQLError, SetupError) as error:
                     say(f"warning: run `{statement}` on {key}, because setup could not: {error}")

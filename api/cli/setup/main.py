@@ -20,7 +20,7 @@ from api.cli.setup.option_folder import OptionFolder
 from api.cli.setup.options import Options, parse
 from api.cli.setup.planning import Proposal, propose
 from api.cli.setup.reports import Remainder, print_plan, print_steps, print_survival
-from api.cli.setup.terminal import SetupError, confirm, has_terminal, say
+from api.cli.setup.terminal import confirm, has_terminal, say
 from api.cli.setup.weak_spots import refuse_early_drop
 from services.config import ConfigurationError, settings_for
 from services.host.lookups import addresses_of
@@ -29,7 +29,7 @@ from services.model.keys import InstanceKey, InvalidInstanceKeyError
 from services.model.topology.merging import has_lossless_settings
 from services.mysql.errors import MySQLError
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
-from services.planning.setup.model import SetupStep
+from services.planning.setup.model import SetupError, SetupStep
 from services.planning.setup.unattended import is_change, steps_at_stop
 
 _STOPPED = 3

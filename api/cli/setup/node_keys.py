@@ -15,10 +15,10 @@ from api.cli.setup.api_tls import add_tls
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
 from api.cli.setup.options import Options
-from api.cli.setup.terminal import SetupError
 from services.config import Settings, cluster_matches, parse_listen_address, settings_for
 from services.model.addresses import is_loopback
 from services.model.instance import Instance
+from services.planning.setup.model import SetupError
 from services.planning.setup.proxy_account import LOOPBACK_NETWORKS
 
 _FIRST_ALIAS = "main"

@@ -11,22 +11,25 @@ from api.cli.setup.account import NodeAccount, ReplicationAccount
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
-from api.cli.setup.exempt_accounts import Revokes
-from api.cli.setup.options import Options
-from api.cli.setup.replica_checks import refuse_harm
-from api.cli.setup.terminal import SetupError, ask, ask_secret, confirm, has_terminal, say
+from api.cli.setup.options import NO_ADMINISTRATORS, Options
+from api.cli.setup.replica_facts import ReplicaReader
+from api.cli.setup.terminal import ask, ask_secret, confirm, has_terminal, say
 from api.cli.setup.weak_spots import WeakSpots
 from services.config import Settings, settings_for
 from services.config.files import read_text
 from services.inspection.setup_survey import SetupPlan, read_setup_plan
 from services.model.plurals import name_list
-from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.setup import costs
 from services.planning.setup.configuration import account_step
-from services.planning.setup.model import Need, SetupStep
-from services.planning.setup.unattended import count_runnable, reversals, split_by_server
-
-_BY_HAND = "`orchestray check` says what can be done by hand"
+from services.planning.setup.model import Need, SetupError, SetupStep
+from services.planning.setup.refusals import (
+    BY_HAND,
+    refuse_gtids_for_strangers,
+    refuse_harm,
+    refuse_uncovered,
+)
+from services.planning.setup.revokes import Revokes
+from services.planning.setup.unattended import count_runnable, split_by_server, without_pauses
 
 
 @dataclass(slots=True)
@@ -54,7 +57,7 @@ def propose(
     *,
     has_node: bool,
 ) -> Proposal:
-    _refuse_uncovered(found)
+    refuse_uncovered(found.master, found.servers)
     account, unanswered = NodeAccount(found, admin, config), list[str]()
     may_ask = has_terminal() and not options.dry_run
     plan = _read_plan(found, alias, account, config, options)
@@ -68,13 +71,15 @@ def propose(
         ):
             config.add_for_cluster(alias, {"OnLastReplicaLost": options.on_last_replica_lost})
             plan = _read_plan(found, alias, account, config, options)
-    revokes = Revokes(found, admin, account.user, options)
-    unanswered += revokes.ask(may_ask=may_ask)
+    revokes = Revokes({server.key: admin.exempt_accounts(server) for server in found.servers}, account.user)
+    unanswered += _ask_for_administrators(revokes.in_question, options, may_ask=may_ask)
     settings = settings_for(config.loaded().settings, found.cluster.name, alias)
     weak_spots = WeakSpots(found, admin, settings, options)
-    steps = split_by_server([*revokes.steps(), *account.steps(), *plan.steps, *weak_spots.steps()])
-    steps = [*_new_password(settings, options), *_without_pauses(steps, found)]
-    _refuse_gtids_for_strangers(found, steps)
+    steps = split_by_server(
+        [*revokes.steps(options.administrators), *account.steps(), *plan.steps, *weak_spots.steps()]
+    )
+    steps = [*_new_password(settings, options), *without_pauses(steps, found.master, found.servers)]
+    refuse_gtids_for_strangers(steps, [reader.server_id for reader in found.unseen])
     if (
         may_ask
         and not options.gtid_workload_tested
@@ -82,24 +87,12 @@ def propose(
     ):
         options.gtid_workload_tested = _ask_for_workload(plan)
     count = count_runnable(steps, has_tested_workload=options.gtid_workload_tested, is_node_running=has_node)
-    refuse_harm(found, steps[:count], admin, config.loaded().settings)
+    refuse_harm(steps[:count], found.master, found.servers, ReplicaReader(admin, config.loaded().settings))
     proposal = Proposal(found, alias, account, plan, weak_spots, steps, count, unanswered=unanswered)
     unanswered += _ask_for_replicas(steps[:count], options, may_ask=may_ask)
     if any(step.need is Need.REPLICATION_PASSWORD for step in steps[:count]):
         unanswered += _ask_for_password(proposal, admin, options, may_ask=may_ask)
     return proposal
-
-
-def _without_pauses(steps: list[SetupStep], found: FoundCluster) -> list[SetupStep]:
-    """Leave out the precautions that would pause commits."""
-    acknowledging = [server.key for server in found.servers if server.is_replica and is_acknowledging(server)]
-    if not found.master.semi_sync_master_enabled or len(acknowledging) > found.master.required_ack_count:
-        return steps
-    return [
-        step
-        for step in steps
-        if not (step.is_optional and step.servers[0] in acknowledging and reversals(step.lines))
-    ]
 
 
 def _new_password(settings: Settings, options: Options) -> Iterator[SetupStep]:
@@ -129,31 +122,24 @@ def _read_plan(
         )
     )
     if plan.limit:
-        raise SetupError(f"no safe order of steps is known while {plan.limit}: {_BY_HAND}")
+        raise SetupError(f"no safe order of steps is known while {plan.limit}: {BY_HAND}")
     return plan
 
 
-def _refuse_uncovered(found: FoundCluster) -> None:
-    master = found.master
-    if master.in_group:
-        raise SetupError(f"{master.key} is in a replication group, which elects its own primary: {_BY_HAND}")
-    if len(found.servers) == 1:
-        raise SetupError(
-            f"{master.key} has no replica that can be read, so nothing could replace it: name its "
-            "replicas on the command line, or add one (docs/start/servers.md)"
+def _ask_for_administrators(names: Sequence[str], options: Options, *, may_ask: bool) -> Iterator[str]:
+    if not names or options.administrators is not None:
+        return
+    if not may_ask:
+        yield (
+            f"--administrators USER[@HOST],…|{NO_ADMINISTRATORS}, to say which of these accounts may go "
+            f"on writing despite read_only: {', '.join(names)}"
         )
-    if master.read_only and not master.is_co_master:
-        raise SetupError(
-            f"{master.key} is read-only, so it may not be the real master: if it is, make it writable first"
-        )
-
-
-def _refuse_gtids_for_strangers(found: FoundCluster, steps: Sequence[SetupStep]) -> None:
-    if found.unseen and any(step.need is Need.ALL_REPLICAS for step in steps):
-        raise SetupError(
-            f"the switch to GTIDs could stop the reader with the server_id {found.unseen[0].server_id}, "
-            f"which setup cannot change: {_BY_HAND}"
-        )
+        return
+    risk = "can write despite read_only, also on a replica or a replaced master, where those writes are lost"
+    say(f"{', '.join(names)} {risk}.", "setup revokes that privilege, except from administrators.")
+    options.administrators = [
+        name for name in names if confirm(f"Is {name} an administrator, and no application?")
+    ]
 
 
 def _ask_for_pair() -> str:

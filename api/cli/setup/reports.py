@@ -54,7 +54,7 @@ def print_plan(proposal: Proposal, config: ConfigFile, folder: OptionFolder) -> 
             cost += "; a proxy that --proxy does not name stops following failovers"
         if any('"OnLastReplicaLost": "continue"' in line for line in lines):
             cost += f"; {costs.OF_KEY['OnLastReplicaLost']}"
-        first.append(SetupStep(Action.CONFIGURATION, f"add to {config.path}", lines=lines, cost=cost))
+        first.append(SetupStep(Action.CONFIGURATION, f"add to {config.path}", body=lines, cost=cost))
     say(f"The plan for {proposal.alias} ({found.master.key}, {pluralize(len(found.servers), 'server')}):")
     written = {
         server.instance.key
@@ -72,7 +72,7 @@ def print_plan(proposal: Proposal, config: ConfigFile, folder: OptionFolder) -> 
 
 def _as_proposed(step: SetupStep) -> SetupStep:
     """Reword the steps that ``check`` addresses to a person."""
-    text, lines = step.text, step.lines
+    text, lines = step.text, step.body
     if step.need is Need.REPLICATION_PASSWORD:
         text, lines = (
             "save the replication password with the node's secrets, for this cluster's ClusterSettings",
@@ -88,7 +88,7 @@ def _as_proposed(step: SetupStep) -> SetupStep:
         text += " (for you)"
     elif step.need is Need.OPTION_FILE:
         text += " (with --options-installed)"
-    return replace(step, text=text, lines=lines, is_optional=False)
+    return replace(step, text=text, body=lines, is_optional=False)
 
 
 class Remainder:
@@ -114,7 +114,7 @@ class Remainder:
             yield self._haproxy()
         if self._proposal.plan.due_restart:
             text = f"{self._proposal.plan.due_restart}. That switches the master, and cuts its connections"
-            yield SetupStep(Action.MANUAL, text, lines=(self._rolling_restart(),))
+            yield SetupStep(Action.MANUAL, text, body=(self._rolling_restart(),))
         if REBUILD_SCRIPT in self._settings.RebuildProcesses and not Path(REBUILD_SCRIPT).exists():
             yield from rebuild_script_steps({"RebuildProcesses": ()}, self._proposal.plan.servers)
         yield from (
@@ -145,7 +145,7 @@ class Remainder:
             yield SetupStep(
                 Action.MANUAL,
                 "start the node, and repeat `show` until it says OK",
-                lines=(start, f"orchestray show{self._config_option}"),
+                body=(start, f"orchestray show{self._config_option}"),
             )
         elif verb := self._refresh(running, settings):
             others = (
@@ -153,9 +153,7 @@ class Remainder:
                 if settings.uses_sqlite and not settings.RaftEnabled
                 else "; add the keys and secrets on every node"
             )
-            yield SetupStep(
-                Action.MANUAL, f"{verb} the node{others}", lines=(f"systemctl {verb} orchestray",)
-            )
+            yield SetupStep(Action.MANUAL, f"{verb} the node{others}", body=(f"systemctl {verb} orchestray",))
 
     def _refresh(self, running: Settings, settings: Settings) -> str:
         """Also notice the keys that an earlier run has added, by their missing effect."""
@@ -188,7 +186,7 @@ class Remainder:
             )
         elif not folder.changed:
             text += ". Skip this if you have done it"
-        return [SetupStep(Action.MANUAL, text, lines=tuple(lines))] if lines else []
+        return [SetupStep(Action.MANUAL, text, body=tuple(lines))] if lines else []
 
     def _again(self, text: str, *flags: str) -> SetupStep:
         options, words = self._options, ["orchestray", "setup", *dict.fromkeys(self._options.hosts)]
@@ -201,7 +199,7 @@ class Remainder:
         words += (word for network in options.proxy for word in ("--proxy", network))
         words += ["--no-haproxy"] if options.no_haproxy else []
         words += ["--manual-semi-sync"] if options.manual_semi_sync else []
-        return SetupStep(Action.MANUAL, text, lines=(shlex.join([*words, *flags]),))
+        return SetupStep(Action.MANUAL, text, body=(shlex.join([*words, *flags]),))
 
     def _haproxy(self) -> SetupStep:
         flags = self._config_option + (
@@ -215,7 +213,7 @@ class Remainder:
         text += "--cluster for any other cluster"
         if self._settings.HAProxyAgentAllowedNetworks == LOOPBACK_NETWORKS:
             text += ". First name each proxy's host with --proxy, since a node answers only its own host"
-        return SetupStep(Action.MANUAL, text, lines=(command,))
+        return SetupStep(Action.MANUAL, text, body=(command,))
 
     def _rolling_restart(self) -> str:
         service = "mariadb" if self._proposal.found.master.is_mariadb else "mysql"

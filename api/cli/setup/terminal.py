@@ -8,10 +8,6 @@ import sys
 from services.model.escaping import one_line
 
 
-class SetupError(Exception):
-    """The message names the cause and the fix."""
-
-
 def say(*lines: str) -> None:
     print(*map(one_line, lines), sep="\n", flush=True)
 

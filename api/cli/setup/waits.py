@@ -6,14 +6,15 @@ import time
 from collections.abc import Callable, Sequence
 
 from api.cli.setup.administrator import Administrator
-from api.cli.setup.terminal import SetupError, say
+from api.cli.setup.terminal import say
 from services.model.coordinates import BinlogCoordinates
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.mysql.channels.replica_status import ReplicaStatus
 from services.mysql.dialect import dialect_for
+from services.planning.setup.model import SetupError
+from services.planning.setup.refusals import WAIT_SECONDS
 
-LIMIT_SECONDS = 600.0
 _QUIET_SECONDS = 5.0
 _PAUSE_SECONDS = 0.2
 
@@ -24,7 +25,7 @@ class WaitExpiredError(SetupError):
 
 class Waits:
     def __init__(
-        self, admin: Administrator, servers: Sequence[Instance], seconds: float = LIMIT_SECONDS
+        self, admin: Administrator, servers: Sequence[Instance], seconds: float = WAIT_SECONDS
     ) -> None:
         self._admin, self._seconds = admin, seconds
         self._servers = {server.key: server for server in servers}

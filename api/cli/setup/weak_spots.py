@@ -9,11 +9,11 @@ from api.cli.setup.administrator import Administrator
 from api.cli.setup.discovery import FoundCluster
 from api.cli.setup.node_keys import is_api_local
 from api.cli.setup.options import Options
-from api.cli.setup.terminal import SetupError
 from services.config import Settings, settings_for
 from services.planning.credentials import CREDENTIALS_QUERY, CREDENTIALS_TABLE
-from services.planning.setup.model import Action, SetupStep
+from services.planning.setup.model import Action, SetupError, SetupStep
 from services.planning.setup.proxy_account import CHECK_USER
+from services.planning.setup.statements import Sql, Statement
 
 _HAS_TABLE = (
     "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'meta' AND TABLE_NAME = 'replication'"
@@ -62,17 +62,17 @@ class WeakSpots:
 
     def steps(self) -> Iterator[SetupStep]:
         if self._has_table and self._options.drop_password_table:
-            lines, cost = (
-                (f"DROP TABLE IF EXISTS {CREDENTIALS_TABLE}",),
+            text, cost = (
+                "drop the table with the replication password",
                 "every node needs ReplicationPassword",
             )
-            yield self._sql("drop the table with the replication password", lines, f"{cost}; {_ROTATE}")
+            yield self._drop(text, Sql.DROP("TABLE", CREDENTIALS_TABLE), f"{cost}; {_ROTATE}")
         if self._has_account and self._options.drop_open_account:
-            lines = (f"DROP USER IF EXISTS '{CHECK_USER}'@'%'",)
-            yield self._sql("drop the account with which any host can log in", lines, _UNNAMED_PROXIES)
+            text = "drop the account with which any host can log in"
+            yield self._drop(text, Sql.DROP("USER", f"'{CHECK_USER}'@'%'"), _UNNAMED_PROXIES)
 
-    def _sql(self, text: str, lines: tuple[str, ...], cost: str) -> SetupStep:
-        return SetupStep(Action.SQL, text, (self._master,), lines, cost=cost)
+    def _drop(self, text: str, statement: Statement, cost: str) -> SetupStep:
+        return SetupStep(Action.SQL, text, (self._master,), (statement,), cost=cost)
 
     def offers(self) -> Iterator[Offer]:
         if self._has_table:

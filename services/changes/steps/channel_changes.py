@@ -24,7 +24,6 @@ from services.changes.steps.replica_position import set_gtid_slave_pos
 from services.changes.steps.replication_account import NO_ACCOUNT
 from services.changes.steps.retrieved import apply_relay_log, why_relay_log_needed
 from services.mysql.channels.replica_status import ReplicaStatus
-from services.mysql.connection import Row
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
@@ -107,7 +106,9 @@ async def reattach(step: Step, env: Environment) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _paused(step: Step, env: Environment, session: FencedSession, stops: str) -> AsyncIterator[Row]:
+async def _paused(
+    step: Step, env: Environment, session: FencedSession, stops: str
+) -> AsyncIterator[ReplicaStatus]:
     """Stop at least the threads in ``stops``. Start ``step.threads`` on exit, even if the body fails."""
     channel = await channel_of(session)
     if channel is None:

@@ -109,7 +109,9 @@ async def _compare(step: Step, env: Environment, channel: ExternalChannel) -> _C
             else last.peers
         )
         # No reading of a Galera node lifts this objection, so a forced promotion must still catch up.
-        can_catch_up = bool(missing) and is_receiving and not is_active and not is_held_back(status or {})
+        can_catch_up = (
+            bool(missing) and is_receiving and not is_active and not is_held_back(status or NO_STATUS)
+        )
         waits = can_catch_up and step.options_as(ExternalOptions).is_forced
         return _Comparison(tuple(notes), f"{source} {why}", is_catching_up=waits)
     if is_active:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 
+from services.model.exempt_account import ExemptAccount, quoted_account
 from services.model.plurals import name_list
 from services.mysql.connection import Row
 from services.mysql.dialect import Dialect
@@ -36,19 +37,6 @@ _ROUTINES = (
     f"CONVERT(body_utf8 USING utf8mb4) REGEXP '{_WRITING}' OR FIND_IN_SET('ORACLE', sql_mode) AS may_write "
     "FROM mysql.proc WHERE db <> 'sys' AND type <> 'PACKAGE' ORDER BY db, name"
 )
-
-
-@dataclass(frozen=True, slots=True)
-class ExemptAccount:
-    user: str
-    host: str
-    revokes: tuple[str, ...]
-    """The statements that remove the privilege, from the account or from its roles."""
-    is_expected: bool
-    """Whether it is orchestray's own account or a local administrator."""
-
-    def __str__(self) -> str:
-        return _quoted(self.user, self.host)
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +115,7 @@ async def read_exempt_accounts(
     except StatementError:
         ((ours,),) = await query(_IDENTITY)
         user, _, host = str(ours["account"]).rpartition("@")
-        return ExemptAccounts(missing_grant=f"GRANT SELECT ON mysql.* TO {_quoted(user, host)}")
+        return ExemptAccounts(missing_grant=f"GRANT SELECT ON mysql.* TO {quoted_account(user, host)}")
     names = dialect.privileges_ignoring_read_only
     role_privileges = {
         str(row["user"]): [name for name in names if _loaded_access(row, dialect) & _ACCESS_BITS[name]]
@@ -144,10 +132,10 @@ async def read_exempt_accounts(
     found, definers = [], dict[tuple[str, str], bool]()
     for row in accounts:
         user, host = str(row["user"]), str(row["host"])
-        holders = {_quoted(user, host): own_privileges.get(f"'{user}'@'{host}'", [])}
+        holders = {quoted_account(user, host): own_privileges.get(f"'{user}'@'{host}'", [])}
         direct = [user] if row["is_role"] else granted_roles.get((user, host), [])
         for role in _with_inherited([_EVERYONE, *direct], granted_roles):
-            holders[role if role == _EVERYONE else _quoted(role)] = role_privileges.get(role, [])
+            holders[role if role == _EVERYONE else quoted_account(role)] = role_privileges.get(role, [])
         revokes = tuple(_revoke(held, holder) for holder, held in holders.items() if held)
         definers[user, host] = bool(revokes)
         if revokes and _can_log_in(row):
@@ -196,7 +184,3 @@ def _with_inherited(roles: list[str], granted: dict[tuple[str, str], list[str]])
 
 def _revoke(privileges: Sequence[str], holder: str) -> str:
     return f"REVOKE {', '.join(privileges)} ON *.* FROM {holder}"
-
-
-def _quoted(*names: str) -> str:
-    return "@".join("'" + name.replace("'", "''") + "'" for name in names)

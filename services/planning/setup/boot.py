@@ -146,5 +146,5 @@ def _persisted_risk(server: ServerSetup, name: str, effect: str) -> BootRisk:
 
 
 def _fix(server: ServerSetup, name: str, value: str) -> str:
-    statements = [*server.reset_persisted({name: value}), server.confirm_sql(name)]
+    statements = map(str, (*server.reset_persisted({name: value}), server.confirm_sql(name)))
     return f"on {server.instance.key}, once {name} = {value} is in its option file: {'; '.join(statements)};"

@@ -67,7 +67,7 @@ def configuration_steps(keys: Mapping[str, Any], text: str, *first_costs: str) -
     if keys:
         text += f": add to the configuration, or to this cluster's ClusterSettings, {_RELOAD}"
         cost = "; ".join([*first_costs, *filter(None, map(costs.OF_KEY.get, keys))])
-        yield SetupStep(Action.CONFIGURATION, text, lines=_json_lines(keys), cost=cost)
+        yield SetupStep(Action.CONFIGURATION, text, body=_json_lines(keys), cost=cost)
 
 
 def credentials_steps(
@@ -85,7 +85,7 @@ def account_step(user: str) -> SetupStep:
         f"PASSWORD: add to this cluster's ClusterSettings, {_RELOAD}"
     )
     return SetupStep(
-        Action.CONFIGURATION, text, lines=_json_lines(account_keys(user)), need=Need.REPLICATION_PASSWORD
+        Action.CONFIGURATION, text, body=_json_lines(account_keys(user)), need=Need.REPLICATION_PASSWORD
     )
 
 
@@ -108,11 +108,11 @@ def rebuild_script_steps(keys: Mapping[str, Any], servers: Sequence[ServerSetup]
             for host in hosts
         ),
     )
-    yield SetupStep(Action.MANUAL, text, lines=lines, need=Need.PERSON_LATER)
+    yield SetupStep(Action.MANUAL, text, body=lines, need=Need.PERSON_LATER)
     names = shlex.join(str(server.instance.key) for server in servers)
     text = "test the script's access on each orchestray host; this changes nothing"
     test = f"{as_service} {REBUILD_SCRIPT} --check {names}"
-    yield SetupStep(Action.MANUAL, text, lines=(test,), need=Need.PERSON_LATER)
+    yield SetupStep(Action.MANUAL, text, body=(test,), need=Need.PERSON_LATER)
 
 
 def keys_of(step: SetupStep) -> dict[str, Any]:

@@ -25,7 +25,8 @@ def gtid_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator
             text = "its GTID set lacks old transactions: set gtid_purged, or copy the master, and check again"
             yield SetupStep(Action.MANUAL, text, (replica.instance.key,))
         else:
-            statements = replica.while_stopped([_use_gtid_sql(replica)])
+            option = {"USE_GTID": "slave_pos"} if replica.instance.is_mariadb else {"AUTO_POSITION": "1"}
+            statements = replica.while_stopped([replica.change_source(**option)])
             yield from replica.sql("replicate by GTID", statements, costs.GTID_POSITION)
 
 
@@ -64,11 +65,3 @@ def _lacks_history(replica: Instance, master: Instance) -> bool:
     missing = GtidSet.parse(master.executed_gtid_set) - GtidSet.parse(replica.executed_gtid_set)
     firsts = GtidSet.parse(",".join(f"{uuid}:1" for uuid, _tag in missing.sources()))
     return bool(missing & firsts) or needs_purged_logs(replica, master)
-
-
-def _use_gtid_sql(replica: ServerSetup) -> str:
-    if replica.instance.is_mariadb:
-        return "CHANGE MASTER TO MASTER_USE_GTID = slave_pos"
-    if replica.is_mysql_since(8, 0, 23):
-        return "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1"
-    return "CHANGE MASTER TO MASTER_AUTO_POSITION = 1"

@@ -11,10 +11,15 @@ from services.model.keys import InstanceKey
 from services.model.memory_tables import MemoryTables
 from services.model.semi_sync_names import NEW_NAMES, OLD_NAMES, SemiSyncNames
 from services.model.versions import Version
+from services.planning.setup.statements import Sql, Statement
 
 _GTID_VARIABLES = ("gtid_mode", "enforce_gtid_consistency")
 """A server that restarted with their old values, before its option file had changed, could not replicate."""
 _RESET = "remove persisted values, which override the option file"
+
+
+class SetupError(Exception):
+    """The message names the cause and the fix."""
 
 
 class Action(StrEnum):
@@ -51,12 +56,21 @@ class SetupStep:
     action: Action
     text: str
     servers: tuple[InstanceKey, ...] = ()
-    lines: tuple[str, ...] = ()
+    body: tuple[Statement | str, ...] = ()
+    """The statements of an SQL step, or else lines of text."""
     expected: str = ""
     cost: str = ""
     is_optional: bool = False
     """Whether it is a precaution, which fixes no problem."""
     need: Need = Need.NOTHING
+
+    @property
+    def statements(self) -> list[Statement]:
+        return [part for part in self.body if isinstance(part, Statement)]
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        return tuple(map(str, self.body))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,43 +162,49 @@ class ServerSetup:
         has_old = OLD_NAMES.source_enabled in self.variables or OLD_NAMES.replica_enabled in self.variables
         return NEW_NAMES if self.is_mysql_since(8, 0, 26) and not has_old else OLD_NAMES
 
-    def set_sql(self, name: str, value: str) -> str:
+    def set_sql(self, name: str, value: str) -> Statement:
         """Return a SET statement. A persisted value would override the option file, so it is replaced."""
         literal = value if value.isdigit() or value in ("ON", "OFF") else f"'{value}'"
         is_lasting = name in self.persisted or (name in _GTID_VARIABLES and self.is_mysql_since(8))
-        return f"SET {'PERSIST' if is_lasting else 'GLOBAL'} {name} = {literal}"
+        return Sql.SET("PERSIST" if is_lasting else "GLOBAL", name, literal)
 
-    def reset_persisted(self, options: Mapping[str, str]) -> list[str]:
+    def reset_persisted(self, options: Mapping[str, str]) -> list[Statement]:
         """Return statements that remove the persisted values which would override these option-file lines."""
         if self.read_only_variable in options:
             options = {**options, "read_only": "ON"}
         role = self.source_names.source_enabled  # it changes with the master, so it belongs in the file alone
         return [
-            f"RESET PERSIST IF EXISTS {name}"
+            Sql.RESET_PERSISTED(name)
             for name, value in options.items()
             if name in self.persisted and (name == role or self.persisted[name] != value)
         ]
 
-    def confirm_sql(self, name: str) -> str:
+    def confirm_sql(self, name: str) -> Statement:
         """Return a statement that keeps the value, after which it no longer counts as the boot value."""
-        return f"SET GLOBAL {name} = @@global.{name}"
+        return Sql.SET("GLOBAL", name, f"@@global.{name}")
 
-    def changes(self, wanted: Mapping[str, str]) -> list[str]:
+    def changes(self, wanted: Mapping[str, str]) -> list[Statement]:
         return [self.set_sql(*pair) for pair in wanted.items() if self.variables.get(pair[0]) != pair[1]]
 
-    def unlocked(self, statements: Sequence[str]) -> list[str]:
+    def unlocked(self, statements: Sequence[Statement]) -> list[Statement]:
         """Lift super_read_only for statements that write to system tables. read_only stays on."""
         if not statements or not self.instance.super_read_only:
             return list(statements)
-        return ["SET GLOBAL super_read_only = OFF", *statements, "SET GLOBAL super_read_only = ON"]
+        return [Sql.UNLOCK(), *statements, Sql.LOCK()]
 
-    def while_stopped(self, statements: Sequence[str]) -> list[str]:
+    def while_stopped(self, statements: Sequence[Statement]) -> list[Statement]:
         if not statements or not (self.instance.is_replica or self.instance.external_channels):
             return list(statements)
-        return [f"STOP {self.replica_word}", *statements, f"START {self.replica_word}"]
+        return [Sql.STOP(self.replica_word), *statements, Sql.START(self.replica_word)]
+
+    def change_source(self, **options: object) -> Statement:
+        source, prefix = (
+            ("REPLICATION SOURCE", "SOURCE") if self.is_mysql_since(8, 0, 23) else ("MASTER",) * 2
+        )
+        return Sql.CHANGE_SOURCE(source, ", ".join(f"{prefix}_{name} = {options[name]}" for name in options))
 
     def sql(
-        self, text: str, statements: Sequence[str], cost: str = "", need: Need = Need.NOTHING
+        self, text: str, statements: Sequence[Statement], cost: str = "", need: Need = Need.NOTHING
     ) -> list[SetupStep]:
         """Return a step that runs the statements, or no step if there are none."""
         step = SetupStep(Action.SQL, text, (self.instance.key,), tuple(statements), cost=cost, need=need)
@@ -201,7 +221,7 @@ class ServerSetup:
     def without_options(self, names: Sequence[str]) -> list[SetupStep]:
         """Return the steps that make the server start with the defaults of these options."""
         text = "delete any line that sets these options from the option file, without a restart"
-        resets = [f"RESET PERSIST IF EXISTS {name}" for name in names if name in self.persisted]
+        resets = [Sql.RESET_PERSISTED(name) for name in names if name in self.persisted]
         step = SetupStep(Action.REMOVE_OPTIONS, text, (self.instance.key,), tuple(names))
         return [step, *self.sql(_RESET, resets, need=Need.OPTION_FILE)] if names else []
 

@@ -16,7 +16,6 @@ from services.model.advice import Command
 from services.model.instance import Instance
 from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_settings
-from services.planning.rejoin.prerequisites import INSTALL_CLONE
 from services.planning.setup import costs
 from services.planning.setup.boot import boot_risks, truncates_by_semi_sync
 from services.planning.setup.configuration import (
@@ -30,14 +29,15 @@ from services.planning.setup.configuration import (
 from services.planning.setup.gtid import gtid_steps
 from services.planning.setup.model import Action, Need, ServerSetup, SetupGoal, SetupStep, merge_steps
 from services.planning.setup.precautions import precaution_steps
+from services.planning.setup.statements import Sql
 
 
 def grant_steps(master: Instance, servers: Sequence[ServerSetup]) -> list[SetupStep]:
-    grants = tuple(dict.fromkeys(grant for server in servers for grant in server.grants))
+    granted = dict.fromkeys(grant.removeprefix("GRANT ") for server in servers for grant in server.grants)
     text = "grant the missing privileges, which then replicate"
     if not master.is_last_check_valid:
         text += " (if this server is a replica, use its master instead)"
-    return [SetupStep(Action.SQL, text, (master.key,), grants)] if grants else []
+    return [SetupStep(Action.SQL, text, (master.key,), tuple(map(Sql.GRANT, granted)))] if granted else []
 
 
 def why_no_plan(servers: Sequence[Instance]) -> str:
@@ -118,7 +118,7 @@ class _Planner:
             step
             for replica in self._replicas
             if not replica.instance.replication_running
-            for step in replica.sql("start replication", [f"START {replica.replica_word}"])
+            for step in replica.sql("start replication", [Sql.START(replica.replica_word)])
         ]
         online = [*self._plugins(), *self._settings(), *gtid_steps(self._master, self._replicas)]
         semi_sync = list(self._restarts_and_semi_sync())
@@ -170,13 +170,13 @@ class _Planner:
             source, replica = server.source_names, server.replica_names
             sides = {source.source_enabled: source.source, replica.replica_enabled: replica.replica}
             statements = [
-                f"INSTALL PLUGIN rpl_semi_sync_{side} SONAME 'semisync_{side}.so'"
+                Sql.INSTALL_PLUGIN(f"rpl_semi_sync_{side}", f"semisync_{side}")
                 for variable, side in sides.items()
                 if variable not in server.variables
             ]
             can_clone = server.is_mysql_since(8, 0, 17)
             if needs_clone and can_clone and "clone_valid_donor_list" not in server.variables:
-                statements.append(INSTALL_CLONE)
+                statements.append(Sql.INSTALL_PLUGIN("clone", "mysql_clone"))
             yield from server.sql("install the plugins", server.unlocked(statements), costs.PLUGINS)
 
     def _channel_settings(self, server: ServerSetup) -> dict[str, str]:
@@ -291,12 +291,12 @@ class _Planner:
         )
         if is_suspended:
             text = "suspend semi-sync, or commits would wait during the restart; a crash can now lose writes"
-            yield from master.sql(text, [f"SET GLOBAL {master.source_names.source_enabled} = OFF"])
+            yield from master.sql(text, [Sql.SET("GLOBAL", master.source_names.source_enabled, "OFF")])
         for replica in self._to_restart:
             yield SetupStep(Action.RESTART, "restart the server", (replica.instance.key,), cost=costs.RESTART)
             if replica in self._ackers and self._keeps_semi_sync:
                 yield from _acknowledge(replica)
-            yield from replica.sql("make sure that replication runs", [f"START {replica.replica_word}"])
+            yield from replica.sql("make sure that replication runs", [Sql.START(replica.replica_word)])
             yield replica.await_replication()
         is_lossless = has_lossless_settings(master.instance)
         has_too_few = master.instance.required_ack_count > self._wait_count
@@ -307,7 +307,7 @@ class _Planner:
         master, names = self._master, self._master.source_names
         yield from (replica.await_replication() for replica in self._ackers)
         yield from (one.await_status(one.replica_names.replica_status, "ON") for one in self._ackers)
-        enable = f"SET GLOBAL {names.source_enabled} = ON"
+        enable = Sql.SET("GLOBAL", names.source_enabled, "ON")
         if self._keeps_semi_sync and not has_lossless_settings(master.instance):  # a policy does the rest
             yield from master.sql("resume semi-sync", [enable], costs.ROUND_TRIP)
             return
@@ -371,8 +371,8 @@ def _cost_of(server: ServerSetup, wanted: Mapping[str, str]) -> str:
 
 
 def _acknowledge(replica: ServerSetup) -> list[SetupStep]:
-    reconnect = [f"{verb} {replica.replica_word} IO_THREAD" for verb in ("STOP", "START")]
-    enable = f"SET GLOBAL {replica.replica_names.replica_enabled} = ON"
+    reconnect = [Sql.STOP_RECEIVER(replica.replica_word), Sql.START_RECEIVER(replica.replica_word)]
+    enable = Sql.SET("GLOBAL", replica.replica_names.replica_enabled, "ON")
     steps = replica.sql("acknowledge the master's commits", [enable, *reconnect], costs.ACKNOWLEDGING)
     if lacks_stored_login(replica.instance, None):  # the restart would stop replication
         return [SetupStep(Action.MANUAL, str(unstored_login_advice(replica.instance).fix)), *steps]

@@ -9,6 +9,7 @@ from services.model.receiver_restarts import lacks_stored_login
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
+from services.planning.setup.statements import Sql
 
 _CONNECT_ERRORS = 1_000_000
 _SHORT_SECONDS = 5
@@ -73,12 +74,10 @@ def _would_block(replica: ServerSetup, servers: Sequence[ServerSetup]) -> bool:
 
 
 def _retry_steps(replica: ServerSetup) -> Iterator[SetupStep]:
-    word, count, is_modern = replica.replica_word, replica.retry_count, replica.is_mysql_since(8, 0, 23)
-    source, prefix = ("REPLICATION SOURCE", "SOURCE") if is_modern else ("MASTER", "MASTER")
-    change = f"CHANGE {source} TO {prefix}_CONNECT_RETRY = {_MARIADB_SECONDS if count is None else 1}"
-    if count is not None and 0 < count < _RETRY_COUNT:
-        change += f", {prefix}_RETRY_COUNT = {_RETRY_COUNT}"
-    text, stop = "reconnect within seconds of a fault, and keep trying for days", f"STOP {word} IO_THREAD"
+    word, count = replica.replica_word, replica.retry_count
+    more = {"RETRY_COUNT": _RETRY_COUNT} if count is not None and 0 < count < _RETRY_COUNT else {}
+    change = replica.change_source(CONNECT_RETRY=_MARIADB_SECONDS if count is None else 1, **more)
+    text, stop = "reconnect within seconds of a fault, and keep trying for days", Sql.STOP_RECEIVER(word)
     yield replica.await_replication()
     if replica.instance.is_mariadb:  # the change needs both threads stopped, and discards the relay log
         yield from replica.sql("stop receiving, so that the relay log can be applied", [stop])
@@ -91,7 +90,7 @@ def _retry_steps(replica: ServerSetup) -> Iterator[SetupStep]:
             need=Need.APPLIED_RELAY_LOG,
         )
         cost = costs.MARIADB_RETRIES if count is None else costs.RETRIES
-        yield from replica.sql(text, [f"STOP {word}", change, f"START {word}"], cost)
+        yield from replica.sql(text, [Sql.STOP(word), change, Sql.START(word)], cost)
     else:  # the relay log is kept while the SQL thread runs
-        yield from replica.sql(text, [stop, change, f"START {word} IO_THREAD"], costs.MYSQL_RETRIES)
+        yield from replica.sql(text, [stop, change, Sql.START_RECEIVER(word)], costs.MYSQL_RETRIES)
     yield replica.await_replication()

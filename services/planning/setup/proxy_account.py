@@ -11,6 +11,7 @@ from services.model.instance import Instance
 from services.model.versions import Version
 from services.planning.setup import costs
 from services.planning.setup.model import ServerSetup, SetupStep
+from services.planning.setup.statements import Sql, Statement
 
 CHECK_USER = "haproxy"
 LOOPBACK_NETWORKS = ("127.0.0.0/8", "::1/128")
@@ -39,9 +40,9 @@ def uses_sha2_check(versions: Iterable[str]) -> bool:
     )
 
 
-def create_check_user(host: str, *, uses_sha2: bool) -> str:
+def create_check_user(host: str, *, uses_sha2: bool) -> Statement:
     plugin = " IDENTIFIED WITH caching_sha2_password BY ''" if uses_sha2 else ""
-    return f"CREATE USER IF NOT EXISTS '{CHECK_USER}'@'{host}'{plugin} PASSWORD EXPIRE NEVER"
+    return Sql.CREATE_USER(f"'{CHECK_USER}'@'{host}'{plugin}")
 
 
 def check_account_steps(
@@ -63,7 +64,7 @@ def check_account_steps(
         # A refused login does not show whether the account exists, so the step could recur forever.
         if not master.account or any(server.instance.account != master.account for server in servers):
             return []  # the GRANT would stop a replica that lacks the grantee
-        statements.append(f"GRANT SELECT (User, Host) ON mysql.user TO {master.account}")
+        statements.append(Sql.GRANT(f"SELECT (User, Host) ON mysql.user TO {master.account}"))
         text += ", and let orchestray see that it exists"
     return master.sql(text, master.unlocked(statements), costs.CHECK_ACCOUNT)
 

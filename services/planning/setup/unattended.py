@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.setup.model import Action, Need, SetupStep
-
-_STOP = re.compile(r"STOP (REPLICA|SLAVE)( IO_THREAD)?")
-_UNLOCK, _LOCK = "SET GLOBAL super_read_only = OFF", "SET GLOBAL super_read_only = ON"
+from services.planning.setup.statements import inverses
 
 
 def split_by_server(steps: Iterable[SetupStep]) -> list[SetupStep]:
@@ -46,7 +45,7 @@ def steps_at_stop(
     """
     if count and steps[count - 1].need is Need.RELOAD and steps[count:]:
         text = "let the running node read the new key, or its policy could block writes"
-        return [SetupStep(Action.MANUAL, text, lines=("systemctl reload orchestray",))]
+        return [SetupStep(Action.MANUAL, text, body=("systemctl reload orchestray",))]
     restarts = [step for step in steps[count:] if step.action is Action.RESTART or step.need is Need.RESTARTS]
     if not restarts or restarts[0] is not steps[count]:
         return list(steps[count : count + 1])
@@ -62,12 +61,15 @@ def is_change(step: SetupStep, installed: Collection[InstanceKey]) -> bool:
     return step.action in (Action.SQL, Action.CONFIGURATION)
 
 
-def reversals(statements: Iterable[str]) -> list[str]:
-    """Return the statements that end what these suspend, in the order in which to run them."""
-    found = []
-    for statement in statements:
-        if stop := _STOP.fullmatch(statement):
-            found.append(f"START {stop[1]}{stop[2] or ''}")
-        elif statement == _UNLOCK:
-            found.append(_LOCK)
-    return found[::-1]
+def without_pauses(
+    steps: Sequence[SetupStep], master: Instance, servers: Iterable[Instance]
+) -> list[SetupStep]:
+    """Leave out the precautions that would pause commits. Each step has one server."""
+    acknowledging = [server.key for server in servers if server.is_replica and is_acknowledging(server)]
+    has_spare = not master.semi_sync_master_enabled or len(acknowledging) > master.required_ack_count
+    return [
+        step
+        for step in steps
+        if has_spare
+        or not (step.is_optional and step.servers[0] in acknowledging and inverses(step.statements))
+    ]

@@ -20,7 +20,9 @@ def agent_settings():
 
 def create_check_account(cluster):
     master = cluster.master()
-    master.execute(create_check_user("127.0.0.1", uses_sha2=uses_sha2_check([master.variable("version")])))
+    master.execute(
+        str(create_check_user("127.0.0.1", uses_sha2=uses_sha2_check([master.variable("version")])))
+    )
     cluster.synchronise()
 
 

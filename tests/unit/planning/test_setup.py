@@ -126,7 +126,7 @@ def test_semi_sync_by_hand_is_removed_from_the_master_only_once_it_starts_read_o
         assert lines(plan, Action.REMOVE_OPTIONS, name) == [source, acknowledges]
         assert f"RESET PERSIST IF EXISTS {persisted}" in lines(plan, Action.SQL, name)
     assert "SET PERSIST rpl" not in str(plan).replace("RESET PERSIST", "")
-    assert own.confirm_sql(source) in plan[-1].lines
+    assert own.confirm_sql(source) in plan[-1].body
     order = ("restart the server", "DurabilityPolicy", "super_read_only = ON", "delete any line")
     positions = [position(plan, text) for text in order]
     assert positions == sorted(set(positions))
@@ -138,7 +138,7 @@ def test_semi_sync_at_boot_is_the_only_reason_for_a_plan_in_an_otherwise_complet
     replicas = [running_replica("a"), running_replica("b")]
     assert plan_setup(own, replicas, COMPLETE) == []
     plan = plan_setup(replace(own, unchanged=frozenset({name})), replicas, COMPLETE)
-    assert name in lines(plan, Action.REMOVE_OPTIONS, "m") and plan[-1].lines == (own.confirm_sql(name),)
+    assert name in lines(plan, Action.REMOVE_OPTIONS, "m") and plan[-1].body == (own.confirm_sql(name),)
 
 
 def test_no_policy_is_planned_if_no_replica_can_acknowledge():
