@@ -257,9 +257,7 @@ class ServiceKeys:
     MySQLOrchestratorMaxAllowedPacket: int = key(
         _PACKET, -1, "maximum packet size", restart=True, never="the server's limit applies"
     )
-    SkipOrchestratorDatabaseUpdate: bool = key(
-        FLAG, False, "do not create or upgrade the tables", restart=True
-    )
+    SkipOrchestratorDatabaseUpdate: bool = key(FLAG, False, "do not create the tables", restart=True)
     PanicIfDifferentDatabaseDeploy: bool = key(
         FLAG,
         False,

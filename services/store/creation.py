@@ -1,4 +1,4 @@
-"""Creates a new store directly from the current schema, since NDB does not support the old migrations."""
+"""Creates the tables of a new store."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from sqlalchemy.sql.expression import text
 from services.store.mysql_errors import DONE_ALREADY, error_number
 from services.store.schema import METADATA, SCHEMA_VERSION, VERSION_TABLE
 
-_VERSION = Table(  # as Alembic defines it
+_VERSION = Table(
     VERSION_TABLE,
     MetaData(),
     Column("version_num", String(32), nullable=False),
@@ -36,7 +36,6 @@ def create_schema(connection: Connection, progressed: Callable[[], None] = lambd
     """Create missing tables and indexes, then record the version. Calls ``progressed`` after each change.
 
     DDL commits implicitly on MySQL, so this function also completes an interrupted or concurrent attempt.
-    That works for the first migration too, because later ones only add tables and drop foreign keys.
     """
 
     def execute(statement: Executable) -> None:
@@ -54,8 +53,6 @@ def create_schema(connection: Connection, progressed: Callable[[], None] = lambd
         indexes: set[str | None] = set()
         if table.name in existing:
             indexes = {index["name"] for index in schema.get_indexes(table.name)}
-            for key in schema.get_foreign_keys(table.name):
-                execute(text(f"ALTER TABLE {table.name} DROP FOREIGN KEY {key['name']}"))
         elif connection.dialect.name == "sqlite":
             execute(CreateTable(table))
         else:

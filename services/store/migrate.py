@@ -1,7 +1,7 @@
-"""Creates or upgrades a SQLite store, and rejects a file that belongs to another program.
+"""Creates a SQLite store, and rejects a file that belongs to another program.
 
 These functions block, so call them in a thread. Several processes may prepare one file at once: the first
-migrates it in one exclusive transaction, while the others wait and then find the schema up to date.
+creates it in one exclusive transaction, while the others wait and then find the schema up to date.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from threading import Lock
 
 from sqlalchemy import Connection, NullPool, create_engine, inspect, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
@@ -21,7 +20,6 @@ from services.host.files import exists
 from services.store.creation import create_schema
 from services.store.errors import (
     StoreBusyError,
-    StoreConflictError,
     StoreError,
     StorePathError,
     StoreSchemaError,
@@ -31,18 +29,15 @@ from services.store.errors import (
 from services.store.schema import SCHEMA_VERSION, VERSION_TABLE
 from services.store.sqlite import BUSY_LIMIT_SECONDS, sqlite_url
 
-MIGRATIONS = Path(__file__).parent / "migrations"
 OPEN_LIMIT_SECONDS = 10.0
 _RETRY_SECONDS = 0.05
 
 # orchestrator's database can be shared, because none of its table names is used here.
 _ORCHESTRATOR_TABLE = "database_instance"
 
-_alembic = Lock()  # Alembic keeps the running migration in a global variable
-
 
 def prepare(path: Path) -> None:
-    """Create the store at ``path``, or upgrade its schema. Raises StoreError."""
+    """Create the store at ``path``, unless it exists. Raises StoreError."""
     try:
         _reject_directory(path)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -52,7 +47,7 @@ def prepare(path: Path) -> None:
             "writable for this user, or configure another file"
         ) from error
     _make_private(path)
-    _run_with_retries(path, "rwc", _upgrade)
+    _run_with_retries(path, "rwc", _create)
 
 
 def _make_private(path: Path) -> None:
@@ -109,8 +104,8 @@ def _to_store_error(error: Exception, path: Path) -> StoreError:
     return StoreUnavailableError(f"the store {path} failed: {error}")
 
 
-def _upgrade(connection: Connection, path: Path) -> None:
-    if _read_version(connection, path) == SCHEMA_VERSION:
+def _create(connection: Connection, path: Path) -> None:
+    if _read_version(connection, path):
         return
     journal = connection.exec_driver_sql("PRAGMA journal_mode=WAL").scalar()
     if journal != "wal":
@@ -119,21 +114,14 @@ def _upgrade(connection: Connection, path: Path) -> None:
             "put it on a local disk"
         )
     connection.exec_driver_sql("BEGIN EXCLUSIVE")
-    version = _read_version(connection, path)  # another process may have migrated it in the meantime
-    if not version:
+    if not _read_version(connection, path):  # another process may have created it in the meantime
         create_schema(connection)
-    elif version != SCHEMA_VERSION:
-        run_migrations(connection)
     connection.commit()
 
 
 def _check_version(connection: Connection, path: Path) -> None:
-    version = _read_version(connection, path)
-    if version != SCHEMA_VERSION:
-        raise StoreSchemaError(
-            f"the store {path} has schema {version or 'none'}, but {SCHEMA_VERSION} is required: the "
-            "node's leader upgrades it at startup"
-        )
+    if not _read_version(connection, path):
+        raise StoreSchemaError(f"the store {path} has no tables yet: the leader creates them at startup")
 
 
 def _read_version(connection: Connection, path: Path) -> str:
@@ -147,7 +135,7 @@ def read_schema_version(
 ) -> str:
     """Return the store's schema version, or "" if it has no schema yet. Tables in ``ours`` are ignored.
 
-    Raises StoreSchemaError if the schema is newer or belongs to another program. In the latter case, the
+    Raises StoreSchemaError if the schema has another version or belongs to another program. In the latter case, the
     message uses ``what`` ("file" or "database") and ``remedy``.
     """
     tables = set(inspect(connection).get_table_names())
@@ -159,26 +147,9 @@ def read_schema_version(
             )
         return ""
     version = str(connection.execute(text(f"SELECT version_num FROM {VERSION_TABLE}")).scalar() or "")  # noqa: S608
-    if version and (not version.isdigit() or int(version) > int(SCHEMA_VERSION)):
+    if version not in ("", SCHEMA_VERSION):
         raise StoreSchemaError(
-            f"the store {name} was written by a newer version (schema {version}; this version supports up to "
-            f"{SCHEMA_VERSION}): run the newer version, or restore the backup made before the upgrade"
+            f"the store {name} was written by another version (schema {version}; this version supports "
+            f"{SCHEMA_VERSION}): run that version, or restore the backup made before the upgrade"
         )
     return version
-
-
-def run_migrations(connection: Connection, version: str = "head") -> None:
-    """Apply pending migrations up to ``version``. Raises StoreConflictError on a concurrent migration."""
-    from alembic import command  # the import takes 0.1 s and is rarely needed
-    from alembic.config import Config
-    from alembic.util.exc import CommandError
-
-    config = Config()
-    config.set_main_option("script_location", str(MIGRATIONS).replace("%", "%%"))
-    config.set_main_option("path_separator", "os")
-    config.attributes["connection"] = connection
-    with _alembic:
-        try:
-            command.upgrade(config, version)
-        except CommandError as error:  # the version changed during the migration
-            raise StoreConflictError(f"another process is also migrating the store ({error})") from error

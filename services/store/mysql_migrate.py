@@ -1,9 +1,9 @@
-"""Creates or upgrades the store on a MySQL or MariaDB server, as ``migrate`` does for a SQLite file.
+"""Creates the store on a MySQL or MariaDB server, as ``migrate`` does for a SQLite file.
 
 These functions block, so call them in a thread. Nodes that start together are serialized by ``GET_LOCK``.
-That lock does not span the servers of a Galera cluster or a multi-primary group, so there nodes migrate
+That lock does not span the servers of a Galera cluster or a multi-primary group, so there nodes create it
 concurrently, and a node retries if another changed the schema. DDL commits implicitly, so an interrupted
-migration is rerun (``migrations.resuming``). The timeout restarts whenever the schema grows, because DDL is
+attempt is completed by the next one. The timeout restarts whenever the schema grows, because DDL is
 slow on NDB and over high-latency links.
 """
 
@@ -25,13 +25,12 @@ from services.store.creation import create_schema
 from services.store.errors import (
     StoreAccessError,
     StoreBusyError,
-    StoreConflictError,
     StoreError,
     StoreSchemaError,
     StoreUnavailableError,
     StoreUnusableError,
 )
-from services.store.migrate import OPEN_LIMIT_SECONDS, read_schema_version, run_migrations
+from services.store.migrate import OPEN_LIMIT_SECONDS, read_schema_version
 from services.store.mysql import GUARD_TABLE
 from services.store.mysql_errors import (
     CONCURRENT_DDL,
@@ -43,7 +42,6 @@ from services.store.mysql_errors import (
 )
 from services.store.mysql_pool import tls_error_message
 from services.store.mysql_session import Session
-from services.store.schema import SCHEMA_VERSION
 
 _OWN_TABLES = frozenset({GUARD_TABLE})
 _IDLE_SECONDS = 60
@@ -78,8 +76,8 @@ class _StallTimer:
 
 
 def prepare_mysql(backend: MySQLBackend) -> None:
-    """Create the store, or upgrade its schema. Raises StoreError."""
-    _run_with_retries(backend, _upgrade if backend.deploys_schema else _check_version, may_create=True)
+    """Create the store, unless it exists. Raises StoreError."""
+    _run_with_retries(backend, _create if backend.deploys_schema else _check_version, may_create=True)
 
 
 def verify_mysql(backend: MySQLBackend) -> None:
@@ -101,8 +99,6 @@ def _run_with_retries(
             raised = error.orig if isinstance(error, DBAPIError) else error
             number = error_number(raised)
             failure: StoreError = from_mysql(raised, backend.name)
-        except StoreConflictError as error:
-            failure, number = error, 0
         except OSError as error:
             raise StoreAccessError(tls_error_message(backend, error)) from error
         if may_create and number in NO_SUCH_DATABASE:
@@ -141,22 +137,21 @@ def _create_database(backend: MySQLBackend, refused: StoreError) -> None:
         raise (refused if isinstance(failure, StoreUnusableError) else failure) from error
 
 
-def _upgrade(connection: Connection, backend: MySQLBackend, timer: _StallTimer) -> None:
-    if _read_version(connection, backend.name) == SCHEMA_VERSION:
+def _create(connection: Connection, backend: MySQLBackend, timer: _StallTimer) -> None:
+    if _read_version(connection, backend.name):
         return
     with _schema_lock(connection, backend, timer):
-        if (version := _read_version(connection, backend.name)) != SCHEMA_VERSION:  # recheck under lock
+        if not _read_version(connection, backend.name):  # recheck under lock
             connection.exec_driver_sql(_GUARD_DDL)
-            run_migrations(connection) if version else create_schema(connection, timer.renew)
+            create_schema(connection, timer.renew)
             connection.commit()
 
 
 def _check_version(connection: Connection, backend: MySQLBackend, _timer: _StallTimer) -> None:
-    version = _read_version(connection, backend.name)
-    if version != SCHEMA_VERSION:
+    if not _read_version(connection, backend.name):
         raise StoreSchemaError(
-            f"the store {backend.name} has schema {version or 'none'}, but {SCHEMA_VERSION} is required: "
-            "a node's leader upgrades it at startup, unless SkipOrchestratorDatabaseUpdate is set"
+            f"the store {backend.name} has no tables yet: a node's leader creates them at startup, unless "
+            "SkipOrchestratorDatabaseUpdate is set"
         )
 
 

@@ -10,8 +10,8 @@ A test enforces these rules:
 - Every table has a primary key and no foreign key, because multi-primary Group Replication rejects cascading
   foreign keys. Code that deletes a row must also delete its dependent rows.
 
-Timestamps are strings in the format of ``services.host.times``, and lists are JSON. A schema change needs a
-new file in ``migrations/versions`` and a new SCHEMA_VERSION. A test compares migrated tables with these.
+Timestamps are strings in the format of ``services.host.times``, and lists are JSON. Every release has had
+these tables, which a test checks. A change needs a new SCHEMA_VERSION, and a migration.
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ from sqlalchemy import (
 from sqlalchemy.dialects.mysql import MEDIUMTEXT
 
 SCHEMA_VERSION = "0005"
-"""The revision of the newest migration. It is compared numerically with a store's version."""
 VERSION_TABLE = "orchestray_schema"
 
 METADATA = MetaData()

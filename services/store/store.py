@@ -75,9 +75,9 @@ class Store:
 
     @classmethod
     async def open(cls, backend: Backend | str | PathLike[str], *, read_only: bool = False) -> Store:
-        """Open the store, first creating it or upgrading its schema if needed. A path means a SQLite file.
+        """Open the store, first creating it if needed. A path means a SQLite file.
 
-        With ``read_only``, the store must already exist and be up to date. Raises StoreError.
+        With ``read_only``, the store must already exist. Raises StoreError.
         """
         if not isinstance(backend, Backend):
             backend = SQLiteBackend(Path(backend))
@@ -111,7 +111,7 @@ class Store:
 
 
 async def _prepare_mysql(backend: MySQLBackend, read_only: bool) -> None:
-    """Prepare or verify a MySQL store. The migration times out by itself if it stops making progress."""
+    """Prepare or verify a MySQL store. Its creation times out by itself if it stops making progress."""
     await _run_prepare(
         backend.name, partial(verify_mysql if read_only else prepare_mysql, backend), _CREATION_SECONDS
     )

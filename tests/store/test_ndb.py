@@ -5,15 +5,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from sqlalchemy import String, Text, UniqueConstraint
-from sqlalchemy.exc import DBAPIError
 
 from services.config import Settings
 from services.store import mysql_migrate
 from services.store.backend import backend_of
 from services.store.errors import StoreError
-from services.store.migrate import run_migrations
 from services.store.mysql import GUARD_TABLE, local_tables_warning
-from services.store.mysql_migrate import _connection, prepare_mysql
+from services.store.mysql_migrate import prepare_mysql
 from services.store.schema import METADATA
 from services.store.store import Store
 from tests.support.backends.ndb_rules import under_ndb_rules
@@ -90,12 +88,6 @@ def definitions(server, database):
     return {name: {line.rstrip(",") for line in text.splitlines()} for name, text in texts.items()}
 
 
-def migrate(backend):
-    with _connection(backend) as connection:
-        run_migrations(connection)
-        connection.commit()
-
-
 @pytest.fixture
 def new_backend(mysql_server):
     mysql_server.execute("CREATE DATABASE made")
@@ -104,35 +96,26 @@ def new_backend(mysql_server):
 
 
 @pytest.fixture(scope="module")
-def migrated(mysql_server):
-    mysql_server.execute("CREATE DATABASE migrated")
-    migrate(backend_on(mysql_server, "migrated"))
-    yield definitions(mysql_server, "migrated")
-    mysql_server.execute("DROP DATABASE migrated")
+def ordinary(mysql_server):
+    mysql_server.execute("CREATE DATABASE ordinary")
+    prepare_mysql(backend_on(mysql_server, "ordinary"))
+    yield definitions(mysql_server, "ordinary")
+    mysql_server.execute("DROP DATABASE ordinary")
 
 
-def test_a_new_store_equals_a_migrated_one(new_backend, mysql_server, migrated):
+def test_a_store_that_is_created_under_ndbs_rules_equals_an_ordinary_one(new_backend, mysql_server, ordinary):
     with under_ndb_rules(new_backend) as backend:
         prepare_mysql(backend)
-    assert definitions(mysql_server, "made") == migrated
-
-
-def test_a_store_that_the_first_migration_left_half_made_is_completed(new_backend, mysql_server, migrated):
-    with under_ndb_rules(new_backend) as backend:
-        with pytest.raises(DBAPIError, match="21034"):
-            migrate(backend)
-        assert 1 < len(definitions(mysql_server, "made")) < len(migrated)
-        prepare_mysql(backend)
-    assert definitions(mysql_server, "made") == migrated
+    assert definitions(mysql_server, "made") == ordinary
 
 
 def test_two_nodes_create_the_store_together_however_long_it_takes(
-    new_backend, mysql_server, migrated, monkeypatch
+    new_backend, mysql_server, ordinary, monkeypatch
 ):
     monkeypatch.setattr(mysql_migrate, "OPEN_LIMIT_SECONDS", 3.0)
     began = time.monotonic()
-    per_table = 3.0 / len(migrated)  # so that the delays alone exceed the limit
+    per_table = 3.0 / len(ordinary)  # so that the delays alone exceed the limit
     with under_ndb_rules(new_backend, ddl_seconds=per_table) as backend, ThreadPoolExecutor() as nodes:
         list(nodes.map(prepare_mysql, [backend, backend]))
     assert time.monotonic() - began > 3.0
-    assert definitions(mysql_server, "made") == migrated
+    assert definitions(mysql_server, "made") == ordinary

@@ -157,7 +157,7 @@ async def _set_version(path: Path, version: str) -> None:
 async def test_a_schema_newer_than_the_code_is_refused(path: Path) -> None:
     await _set_version(path, "0999")
     for read_only in (False, True):
-        with pytest.raises(StoreSchemaError, match=rf"{path} was written by a newer version \(schema 0999"):
+        with pytest.raises(StoreSchemaError, match=rf"{path} was written by another version \(schema 0999"):
             await Store.open(path, read_only=read_only)
 
 
@@ -258,7 +258,7 @@ async def test_opening_read_only_creates_nothing_and_reports_a_missing_file_or_s
         await Store.open(path, read_only=True)
     assert not path.exists()
     path.touch()
-    with pytest.raises(StoreSchemaError, match=r"has schema none, but \S+ is required"):
+    with pytest.raises(StoreSchemaError, match=r"has no tables yet"):
         await Store.open(path, read_only=True)
 
 

@@ -21,7 +21,7 @@ from tests.store.samples import MASTER, REPLICA, T0, recovery
 from tests.support.backends.pairs import WITH_PAIR
 
 
-async def test_the_migrations_make_all_tables(store: Store, backend: Backend) -> None:
+async def test_a_new_store_has_all_tables(store: Store, backend: Backend) -> None:
     tables = await store.database.read(lambda c: set(inspect(c).get_table_names()))
     engines_own = {GUARD_TABLE} if isinstance(backend, MySQLBackend) else {"sqlite_sequence"}
     assert tables - engines_own == {*METADATA.tables, VERSION_TABLE}

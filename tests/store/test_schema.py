@@ -1,25 +1,20 @@
-"""The schema works on every backend and matches the result of the migrations."""
+"""The schema works on every backend and matches that of every release."""
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
+import gzip
 from pathlib import Path
 
 import pytest
-from alembic.autogenerate import compare_metadata
-from alembic.config import Config
-from alembic.migration import MigrationContext
-from alembic.script import ScriptDirectory
-from sqlalchemy import NullPool, String, Table, Text, UniqueConstraint, create_engine
+from sqlalchemy import NullPool, String, Table, Text, UniqueConstraint, create_engine, inspect
 from sqlalchemy.dialects import mysql
 from sqlalchemy.schema import CreateTable
 
 from services.store.backend import Backend, SQLiteBackend
 from services.store.creation import create_schema
-from services.store.migrate import MIGRATIONS, run_migrations
 from services.store.rows import upsert_statement
-from services.store.schema import KNOWN_INSTANCES, METADATA, SCHEMA_VERSION, VERSION_TABLE
+from services.store.schema import KNOWN_INSTANCES, METADATA, VERSION_TABLE
+from tests.support.paths import ROOT
 
 
 @pytest.fixture
@@ -31,32 +26,36 @@ INNODB_INDEX_BYTES = 3072
 UTF8MB4_BYTES = 4
 
 TABLES = METADATA.sorted_tables
+RELEASED = ROOT / "tests" / "data" / "released"
 
 
-def test_the_schema_version_matches_the_newest_migration() -> None:
-    config = Config()
-    config.set_main_option("script_location", str(MIGRATIONS))
-    config.set_main_option("path_separator", "os")
-    assert ScriptDirectory.from_config(config).get_heads() == [SCHEMA_VERSION]
+def describe(path: Path) -> dict[str, object]:
+    with create_engine(f"sqlite:///{path}", poolclass=NullPool).connect() as connection:
+        found, sql = inspect(connection), connection.exec_driver_sql
+        tables = {
+            name: (
+                sorted((one["name"], str(one["type"]), one["nullable"]) for one in found.get_columns(name)),
+                found.get_pk_constraint(name)["constrained_columns"],
+                sorted(
+                    one["column_names"]
+                    for one in (*found.get_indexes(name), *found.get_unique_constraints(name))
+                ),
+                "AUTOINCREMENT" in sql("SELECT sql FROM sqlite_master WHERE name = ?", (name,)).scalar_one(),
+            )
+            for name in found.get_table_names()
+        }
+        return tables | {"version": sql(f"SELECT * FROM {VERSION_TABLE}").scalar_one()}
 
 
-@pytest.mark.parametrize("make", [run_migrations, create_schema])
-def test_a_migrated_and_a_new_store_have_the_tables_that_the_code_uses(path: Path, make) -> None:
+@pytest.mark.parametrize(
+    "stored", sorted(RELEASED.glob("*/orchestray.db.gz")), ids=lambda file: file.parent.name
+)
+def test_a_new_store_has_the_tables_of_each_release(path: Path, stored: Path) -> None:
+    """Otherwise the stores of that release would need a migration."""
     with create_engine(f"sqlite:///{path}", poolclass=NullPool).begin() as connection:
-        make(connection)
-        context = MigrationContext.configure(
-            connection, opts={"version_table": VERSION_TABLE, "compare_type": True}
-        )
-        assert compare_metadata(context, METADATA) == []
-    with closing(sqlite3.connect(path)) as file:
-        definitions = dict(
-            file.execute("SELECT name, sql FROM sqlite_master WHERE type = 'table'").fetchall()
-        )
-    for table in TABLES:  # the comparison above does not check these properties
-        assert ("AUTOINCREMENT" in definitions[table.name]) == bool(
-            table.dialect_options["sqlite"]["autoincrement"]
-        )
-        assert "REFERENCES" not in definitions[table.name]
+        create_schema(connection)
+    (released := path.with_name("released.db")).write_bytes(gzip.decompress(stored.read_bytes()))
+    assert describe(path) == describe(released)
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.name)

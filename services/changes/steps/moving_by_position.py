@@ -28,7 +28,7 @@ from services.changes.steps.channel_settings import (
 )
 from services.changes.steps.pointing import wait_receiving
 from services.changes.steps.relay_logs import channel_of
-from services.changes.steps.source_names import configured_source, source_endpoint, source_of
+from services.changes.steps.source_names import source_endpoint, source_of
 from services.model.coordinates import BinlogCoordinates
 from services.model.keys import InstanceKey
 from services.mysql.channels.replica_status import ReplicaStatus
@@ -141,7 +141,7 @@ async def _repoint(
     step: Step, env: Environment, replica: FencedSession, place: BinlogCoordinates, *, back: BinlogCoordinates
 ) -> None:
     """Point the replica to ``place`` on the new source. On failure, return it to ``back`` on the old one."""
-    previous, known = configured_source(await _status(step, replica)), await read_channel(replica)
+    previous, known = (await _status(step, replica)).source, await read_channel(replica)
     source = await source_endpoint(step, env)
     await _execute(step, env, replica, replica.dialect.stop_replica)
     await change_source(step, replica, source, at_position(place.log_file, place.log_pos), known=known)

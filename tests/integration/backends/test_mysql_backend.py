@@ -243,7 +243,7 @@ async def test_several_nodes_can_create_the_store_concurrently(server: Standalon
         await store.close()
 
 
-async def test_an_interrupted_migration_is_completed(server: StandaloneServer) -> None:
+async def test_an_interrupted_creation_is_completed(server: StandaloneServer) -> None:
     backend = backend_on(server)
     await (await Store.open(backend)).close()
     server.execute(
@@ -265,7 +265,7 @@ async def test_no_schema_is_created_if_opened_read_only_or_told_to_skip_updates(
         await Store.open(backend_on(server), read_only=True)
     server.execute("CREATE DATABASE orchestray")
     skipping = backend_on(server, deploys_schema=False)
-    with pytest.raises(StoreSchemaError, match=r"has schema none.*SkipOrchestratorDatabaseUpdate"):
+    with pytest.raises(StoreSchemaError, match=r"has no tables yet.*SkipOrchestratorDatabaseUpdate"):
         await Store.open(skipping)
     assert server.query("SHOW TABLES FROM orchestray") == []
 

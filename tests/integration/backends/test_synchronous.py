@@ -106,7 +106,7 @@ def wait_for_next_term(seats: ElectionProcesses, act: Act) -> Act:
 
 
 async def test_several_nodes_can_create_the_store_concurrently(setup: SynchronousSetup) -> None:
-    """The migrations run on several servers at once."""
+    """The tables are created on several servers at once."""
     name = f"at_once_{next(_numbers)}"
     opened = await asyncio.gather(
         *(Store.open(dataclasses.replace(setup.backend(number), database=name)) for number in range(SIZE))

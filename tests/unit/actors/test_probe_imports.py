@@ -11,7 +11,7 @@ from services.config import from_mapping
 from services.model.keys import InstanceKey
 from services.policies.polling import login, watch_policy
 
-HEAVY_LIBRARIES = ("sqlalchemy", "alembic", "aiosqlite", "fastapi", "starlette", "uvicorn", "pydantic.main")
+HEAVY_LIBRARIES = ("sqlalchemy", "aiosqlite", "fastapi", "starlette", "uvicorn", "pydantic.main")
 UNNEEDED_PACKAGES = (
     "api",
     "services.config",

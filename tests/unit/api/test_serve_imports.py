@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-HEAVY = ("ray", "sqlalchemy", "alembic", "fastapi", "pydantic", "uvicorn")
+HEAVY = ("ray", "sqlalchemy", "fastapi", "pydantic", "uvicorn")
 
 
 def test_serve_imports_no_heavy_packages() -> None:

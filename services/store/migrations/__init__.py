@@ -1,1 +1,0 @@
-"""The schema migrations. Only ``services.store.migrate`` runs them."""

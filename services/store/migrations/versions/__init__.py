@@ -1,1 +1,0 @@
-"""One module per migration. A released migration must never change."""
