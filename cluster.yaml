@@ -48,7 +48,7 @@ setup_commands:
 
 # `ray stop` would stop every Ray on the host. The first command kills only this cluster's processes, found by
 # their open files. (Ray's agents hide their command line, and outlive a worker whose head is gone.)
-# RAY_enable_autoscaler_v2=0: Ray 2.60's new autoscaler counts the head as a worker, and would start one too few.
+# RAY_enable_autoscaler_v2=0: Ray's new autoscaler counts the head as a worker, and would start one too few.
 # RAY_worker_niceness=0: with Ray's default of 15, failovers would wait for other programs on a busy host.
 # RAY_memory_monitor_refresh_ms=0, RAY_worker_oom_score_adjustment=0: when memory is short, Ray would kill its workers,
 # which are orchestray's actors, or let the kernel kill them.

@@ -20,9 +20,9 @@ from services.sandbox.errors import BinaryNotFoundError
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from services.store.sqlite import SQLiteDatabase
 from tests.support.backends.pairs import WITH_PAIR, Pair
-from tests.support.changes.healing import SelfHealingCluster
 from tests.support.folders import remove_folders_of_killed_runs
 from tests.support.mysql.servers import Stage, StandaloneServer
+from tests.support.nodes.node import Node
 
 pytest_plugins = ["tests.runner.selection", "tests.runner.scheduling"]
 
@@ -46,6 +46,12 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("no deadline")
 
+_TESTS_OF_PROCESSES = (
+    "tests/chaos/",
+    "tests/trials/",
+    "tests/integration/deployment/",
+    "tests/integration/sandbox/",
+)
 _STAGES = pytest.StashKey[list[Stage]]()
 
 
@@ -209,7 +215,8 @@ def forget_round_trips() -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     marks = {mark.name for mark in item.iter_markers()}
-    SelfHealingCluster.uses_ray = "long" not in marks or not marks.isdisjoint(("essential", "with_ray"))
+    is_variant = "long" in marks and marks.isdisjoint(("essential", "with_ray"))
+    Node.needs_ray = not is_variant or item.nodeid.startswith(_TESTS_OF_PROCESSES)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -19,7 +19,7 @@ from services.planning.semi_sync.waiting_commits import (
 )
 
 _Code = AnalysisCode
-_BLOCKED = frozenset(
+BLOCKED_CODES = frozenset(
     {
         _Code.ALL_MASTER_REPLICAS_NOT_REPLICATING,
         _Code.ALL_MASTER_REPLICAS_NOT_REPLICATING_OR_DEAD,
@@ -54,7 +54,7 @@ def with_reconnect_remedy(
     )
     return [
         replace(finding, remedy=joined((first, finding.remedy), "; otherwise, "))
-        if finding.server == master.key and finding.code in _BLOCKED
+        if finding.server == master.key and finding.code in BLOCKED_CODES
         else finding
         for finding in findings
     ]

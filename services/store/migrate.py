@@ -135,8 +135,8 @@ def read_schema_version(
 ) -> str:
     """Return the store's schema version, or "" if it has no schema yet. Tables in ``ours`` are ignored.
 
-    Raises StoreSchemaError if the schema has another version or belongs to another program. In the latter case, the
-    message uses ``what`` ("file" or "database") and ``remedy``.
+    Raises StoreSchemaError if the schema has another version or belongs to another program. In the latter
+    case, the message uses ``what`` ("file" or "database") and ``remedy``.
     """
     tables = set(inspect(connection).get_table_names())
     if VERSION_TABLE not in tables:

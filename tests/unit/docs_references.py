@@ -11,6 +11,7 @@ from api.cli.client.options import OPTION_HELP
 from api.cli.main import main
 from services.analysis.catalog import CATALOG, POLL_TRIGGERS, Consequence, Severity, severity_of
 from services.analysis.codes import AnalysisCode
+from services.analysis.waiting_commits import BLOCKED_CODES
 from services.model.advice import commands_of
 from services.model.keys import InstanceKey
 from services.model.tags import EFFECTIVE_TAGS
@@ -52,6 +53,12 @@ def _remedy(row) -> str:
     return row.remedy_for(InstanceKey("db2" if row.consequence is Consequence.SERVER else "db1", 3306))
 
 
+def _after_reconnect(code, remedy: str) -> str:
+    """`with_reconnect_remedy` adds this to a finding only if it can help, so the catalog lacks it."""
+    first = "If commits wait for a replica that is up, first run `reconnect-replicas`."
+    return f"{first} {remedy}" if code in BLOCKED_CODES else remedy
+
+
 def findings() -> str:
     lines = [
         "# Findings", "", _NOTICE, "",
@@ -65,7 +72,9 @@ def findings() -> str:
         for code, row in CATALOG.items():
             if row.consequence is consequence:
                 listed = "" if code in _VERDICT_ONLY else severity_of([code])
-                lines.append(f"| `{code}` | {row.meaning} | {_remedy(row)} | {listed!s} |")
+                lines.append(
+                    f"| `{code}` | {row.meaning} | {_after_reconnect(code, _remedy(row))} | {listed!s} |"
+                )
     lines += [
         "", "## Only in the replication analysis", "",
         "`/api/replication-analysis` also has these codes of orchestrator. They are not findings.", "",
@@ -94,7 +103,7 @@ def runbook() -> str:
     for (severity, remedy), codes in rows.items():
         names = ", ".join(f"`{code.removesuffix('StructureWarning')}`" for code in codes)
         meaning = _SHARED_MEANINGS[codes[0]] if codes[1:] else CATALOG[codes[0]].meaning
-        lines.append(f"| {names} | {severity!s} | {meaning} | {remedy} |")
+        lines.append(f"| {names} | {severity!s} | {meaning} | {_after_reconnect(codes[0], remedy)} |")
     before, _, rest = _RUNBOOK.read_text(encoding="utf-8").partition(f"{_NOTICE}\n\n")
     return "\n".join((f"{before}{_NOTICE}\n", *lines, "", rest.partition("\n\n")[2]))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, get_type_hints
 
 import msgspec
 
@@ -25,6 +25,7 @@ from services.planning.step_kinds import KINDS_BY_NAME, REPLACING_DATA
 
 PLAN_KIND, OPERATION_KIND = "plan", "operation"
 """The kinds of the entries that hold a plan as JSON. Their step number is that of the plan's first step."""
+_STEP_TYPES = get_type_hints(Step)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,4 +158,5 @@ def decode_steps(encoded: Iterable[dict[str, Any]]) -> tuple[Step, ...]:
 def _decode_step(values: dict[str, Any]) -> Step:
     if (kind := KINDS_BY_NAME.get(values["kind"])) is None:
         raise ValueError(f"unknown kind of step: {values['kind']}")
-    return msgspec.convert(values | {"options": kind.options.decode(values.get("argument", ""))}, Step)
+    fields = {name: msgspec.convert(values[name], _STEP_TYPES[name]) for name in values if name != "argument"}
+    return Step(**fields, options=kind.options.decode(values.get("argument", "")))

@@ -27,7 +27,7 @@ from tests.support.hosts.promises import check_speed
 from tests.support.nodes.node import ORCHESTRAY, Node, WatchedCluster, orchestray, run_watched_cluster
 from tests.support.waiting import MARGIN, wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.with_ray]
 
 CHANGE = "/api/disable-global-recoveries"
 SECRETS = {name: secrets.token_hex(12) for name, key in KEYS.items() if key.is_secret}

@@ -37,6 +37,7 @@ def cluster_states(data: Any) -> list[str]:
 
 
 @pytest.mark.long
+@pytest.mark.with_ray
 def test_the_page_api_follows_a_replica_error_a_move_a_failover_and_a_gateway_restart(mysqld: Mysqld) -> None:
     spec = TopologySpec(replicas=3, below_last=1, semi_sync="lossless")
     with run_watched_cluster(mysqld, spec, DetectClusterAliasQuery="SELECT 'orders'") as watched:

@@ -19,7 +19,7 @@ from tests.support.mysql.servers import Stage
 from tests.support.nodes.node import Node, key_of, orchestray, settings_of
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.with_ray]
 
 LEASE_SECONDS = 3.0
 PROPAGATION_SECONDS = 20

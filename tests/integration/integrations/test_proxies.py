@@ -30,7 +30,7 @@ from tests.support.outside.proxysql import (
 )
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.with_ray]
 
 
 @dataclass

@@ -89,6 +89,7 @@ def measure_poll_gaps(servers: Sequence[MySQLServer], seconds: float) -> list[fl
 
 @pytest.mark.long
 @pytest.mark.alone
+@pytest.mark.with_ray
 def test_25_bad_servers_do_not_delay_the_polls_of_35_healthy_servers(
     topologies: list[MySQLTopology],
     bad_servers: tuple[list[InstanceKey], list[Hung]],

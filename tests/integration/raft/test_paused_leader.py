@@ -26,7 +26,7 @@ from tests.support.nodes.node import Node
 from tests.support.nodes.raft_nodes import RaftNodes
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.with_ray]
 
 _TERM_COMMENT = re.compile(r"/\* orchestray term=(\d+) step=\S+ \*/")
 

@@ -26,7 +26,7 @@ from tests.support.nodes.raft_nodes import SECRET, RaftNodes
 from tests.support.outside.documented_haproxy import HAProxy
 from tests.support.waiting import MARGIN, wait_until
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.alone, pytest.mark.with_ray]
 
 PROPAGATION_SECONDS = 10
 RECOVERED_SECONDS = 3.0

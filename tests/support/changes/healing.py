@@ -118,9 +118,6 @@ class Writers:
 
 
 class SelfHealingCluster:
-    uses_ray = True
-    """Whether its nodes run on Ray. ``conftest.py`` sets this for each test."""
-
     def __init__(self, topology, cleanups):
         self.topology, self.servers, self._cleanups = topology, list(topology.servers), cleanups
         self.is_mariadb = topology.flavour.name == "mariadb"
@@ -158,8 +155,7 @@ class SelfHealingCluster:
         """Start a node. Given the folder of an earlier node, it reuses that node's store."""
         is_new, folder = folder is None, folder or short_directory()
         self._cleanups.callback(shutil.rmtree, folder, ignore_errors=True)
-        uses_ray = self.uses_ray or bool(environment)
-        self.node = Node(folder, self.settings(**settings), environment=environment, uses_ray=uses_ray)
+        self.node = Node(folder, self.settings(**settings), environment=environment)
         self._cleanups.callback(self.node.destroy)
         self.node.start()
         if is_new and waits:

@@ -38,6 +38,7 @@ from tests.support.nodes.forked_node import ForkedNode
 from tests.support.waiting import MARGIN, wait_until
 
 ORCHESTRAY = str(Path(sys.executable).with_name("orchestray"))
+_PROGRAM = (sys.executable, ORCHESTRAY)
 START_SECONDS = 90
 STOP_SECONDS = 10
 REPLY_SECONDS = 20 * MARGIN
@@ -155,6 +156,9 @@ def keys_of(instances: Sequence[Mapping[str, Any]]) -> list[str]:
 class Node:
     """An ``orchestray serve`` process. Its files are in ``folder``, whose path must be short."""
 
+    needs_ray = True
+    """Whether the current test needs Ray's processes. ``conftest.py`` sets this for each test."""
+
     def __init__(
         self,
         folder: Path,
@@ -162,13 +166,12 @@ class Node:
         *options: str,
         environment: Mapping[str, str] | None = None,
         command_prefix: Sequence[str] = (),
-        program: Sequence[str] = (sys.executable, ORCHESTRAY),
-        uses_ray: bool = True,
+        program: Sequence[str] = _PROGRAM,
     ) -> None:
         """Configure the node without starting it.
 
         ``program`` is the ``orchestray`` command, and ``command_prefix`` runs it on another host.
-        Without ``uses_ray``, all actors share one process, and neither has any effect.
+        Without these, options, an environment or ``needs_ray``, all actors share one process.
         """
         self.folder = folder
         self.port = free_port()
@@ -182,7 +185,9 @@ class Node:
         self._options = options
         self.command_prefix, self._command = command_prefix, (*command_prefix, *program)
         self._environment = {**self.tracker.environment, **(environment or {})}
-        self._uses_ray = uses_ray
+        self._uses_ray = bool(
+            self.needs_ray or options or environment or command_prefix or program != _PROGRAM
+        )
         self._process: subprocess.Popen[bytes] | ForkedNode | None = None
         self.release: Path | None = None
         """The folder of an earlier release, whose code the next start runs."""
@@ -213,12 +218,12 @@ class Node:
     def launch(self) -> Node:
         """Start the node without waiting, and discard the output of an earlier run."""
         self.output.unlink(missing_ok=True)
-        if not self._uses_ray:
-            assert not self.release, "mark this test with_ray"
+        if not (self._uses_ray or self.release):
             words = ["serve", "--config", str(self.config), *self._options]
             self._process = ForkedNode(words, self.output, self._environment)
             self.tracker.session = self._process.pid
             return self
+        self.tracker.session = 0
         self._process = spawn(
             [
                 *self._command,

@@ -300,7 +300,8 @@ def test_recovery_filters_set_the_automated_recovery_flags(analyze: Any, tmp_pat
     [
         (b"", "is not JSON: Expecting value (line 1, column 1)"),
         (b'[{"Key": ]', "is not JSON: Expecting value (line 1, column 10)"),
-        (b"\xff\xfe", "is not UTF-8 text (byte 0)"),
+        (b"\xff\xff", "is not UTF-8 text (byte 0)"),
+        ("7".encode("utf-16"), "expected a JSON array of instances"),
         (b"[" * 100_000, "cannot be parsed as JSON: "),
         (b"7", "expected a JSON array of instances, or an object with such an array in Details"),
         (b"null", "expected a JSON array of instances, or an object with such an array in Details"),

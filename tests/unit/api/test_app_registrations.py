@@ -10,9 +10,11 @@ import httpx
 import pytest
 
 from services.host.times import add_seconds, seconds_until, utc_now
+from services.model.downtime_kinds import DowntimeKind
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.records.registrations import HostAttribute
+from services.model.records.registrations import HostAttribute, InstanceTag
 from services.model.topology.tree import ClusterIdentity, TreePolicy, derive
+from services.store.attribute_records import DOWNTIME_KINDS, read_raised_limits
 from services.store.clusters import StoredCluster
 from services.store.store import Store
 from tests.unit.api.app_client import client_of, memory_node
@@ -467,3 +469,32 @@ async def test_the_nodes_own_records_cannot_be_read_or_written_as_attributes(nod
         assert await get_json(http, f"host-attribute/attr/{spelling}") == []
         assert "own records" in (await http.get(f"/api/host-attribute/dba/{spelling}/0")).text
     assert await node.store.attributes.named(name) == (own,)
+
+
+@pytest.mark.parametrize(
+    ("query", "kind"),
+    [
+        ("reason=mysqld upgrade (stopping)", DowntimeKind.OPERATOR),
+        ("reason=rolling-restart 0a1b2c (stopping)", DowntimeKind.OPERATOR),
+        ("reason=rebuild-incomplete", DowntimeKind.OPERATOR),
+        ("reason=any words&stage=stop", DowntimeKind.STOP),
+    ],
+)
+async def test_the_kind_of_a_downtime_does_not_depend_on_its_reason(http, node, query, kind) -> None:
+    await get_details(http, f"begin-downtime/{R1.hostname}/{R1.port}?{query}")
+    (downtime,) = await node.store.registrations.downtimes(utc_now())
+    assert await DOWNTIME_KINDS.read(node.store, {R1: downtime.reason}) == {R1: kind}
+
+
+async def test_only_a_rebuild_begins_the_downtime_of_a_rebuild(http) -> None:
+    path = f"begin-downtime/{R1.hostname}/{R1.port}?stage=rebuild"
+    assert "restart or stop" in await error_of(http, path)
+
+
+async def test_a_users_tag_neither_sets_nor_changes_raised_limits(http, node) -> None:
+    path = f"tag/{R1.hostname}/{R1.port}?tag=raised-limits=max_connections=1>151>151"
+    await get_details(http, path)
+    assert await read_raised_limits(node.store, R1) == {}
+    await node.store.tags.put(InstanceTag(key=R1, name="raised-limits", value="max_connections=151>151>161"))
+    await get_details(http, path)
+    assert await read_raised_limits(node.store, R1) == {"max_connections": (151, 151, 161)}

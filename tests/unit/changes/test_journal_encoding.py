@@ -6,14 +6,15 @@ import json
 from dataclasses import replace
 
 from services.changes.environments import dry_run_environment
-from services.changes.journal.plans import decode_steps, encode_steps, plan_entry, read_plans
+from services.changes.journal.plans import OPERATION_KIND, decode_steps, encode_steps, plan_entry, read_plans
 from services.changes.journal.saved_state import decode_states, encode_states
 from services.config import Settings
 from services.model.channel import Channel
 from services.model.instance import Instance, ThreadState
 from services.model.keys import InstanceKey
-from services.planning.plan import SemiSync
+from services.planning.plan import SemiSync, Step
 from services.planning.step_kinds import StepKind
+from services.planning.step_options import Threads
 from tests.support.changes.fakes import FakeLease
 from tests.unit.planning.builders import LOSSLESS, acknowledging, key, master, plan_of, transactions
 
@@ -67,3 +68,22 @@ def test_a_plan_entry_keeps_lost_replicas_and_the_masters_last_position() -> Non
     released = {"steps": [], "before": [], "lost": {"db1:3306": "its disk is full"}, "executed": ""}
     (read,) = read_plans([replace(entry, detail=json.dumps(released))])
     assert read.plan.left_out == {InstanceKey("db1", 3306): "its disk is full"}
+
+
+def test_the_states_before_an_operation_of_77a7177_are_inferred_from_its_sources() -> None:
+    steps = (
+        Step(number=1, stage=1, kind=StepKind.MOVE, instance=key("a"), source=key("b"), threads=Threads.BOTH),
+        Step(number=2, stage=2, kind=StepKind.SET_READ_ONLY, instance=key("m")),
+    )
+    released = {
+        "name": "relocate", "subject": "a:3306", "successor": "", "steps": encode_steps(steps), "hooks": "",
+        "sources": {"a:3306": "m:3306", "b:3306": "m:3306"}, "named_channels": [], "names": [],
+    }  # fmt: skip
+    entry = dry_run_environment(Settings(), FakeLease()).entry(OPERATION_KIND, json.dumps(released))
+
+    (read,) = read_plans([entry])
+
+    states = {str(name): (one.master_key.hostname, one.receiver_state) for name, one in read.before.items()}
+    running, stopped = ThreadState.RUNNING, ThreadState.STOPPED
+    assert states == {"a:3306": ("m", running), "b:3306": ("m", stopped), "m:3306": ("", stopped)}
+    assert read.plan.steps == steps and not read.before[key("m")].read_only

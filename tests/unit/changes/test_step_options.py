@@ -76,21 +76,23 @@ def test_the_options_of_external_channels_only_add_fields_to_the_released_format
     assert released.items() <= current.items()
 
 
-def test_a_refetch_is_journaled_as_a_step_that_earlier_releases_know():
-    typed = options.RefetchOptions(may_have_acknowledged=True)
-    step = Step(number=1, stage=1, kind=StepKind.REFETCH_RELAY_LOG, instance=A, options=typed)
-    (encoded,) = encode_steps([step])
-    assert (encoded.keys(), encoded["kind"]) == (RELEASED_FIELDS, "start-replication")
-    assert decode_steps([encoded]) == (step,)
+REWIND = options.RewindOptions(BinlogCoordinates("binlog.000002", 4), "0-1-8..9", "0-1-7")
 
 
-@pytest.mark.parametrize("kind", REWINDING)
-def test_a_rewind_is_journaled_as_steps_that_earlier_releases_know(kind):
-    typed = options.RewindOptions(BinlogCoordinates("binlog.000002", 4), "0-1-8..9", "0-1-7")
+@pytest.mark.parametrize(
+    ("kind", "typed", "stand_in"),
+    [
+        (StepKind.REFETCH_RELAY_LOG, options.RefetchOptions(may_have_acknowledged=True), "start-replication"),
+        (StepKind.DISABLE_EVENTS, options.NoOptions(), "stop-scheduler"),
+        *((kind, REWIND, "verify") for kind in REWINDING),
+    ],
+)
+def test_a_step_that_a_release_stored_as_another_kind_is_read(kind, typed, stand_in):
     step = Step(number=1, stage=1, kind=kind, instance=A, options=typed)
     (encoded,) = encode_steps([step])
-    assert (encoded.keys(), encoded["kind"]) == (RELEASED_FIELDS, "verify")
-    assert decode_steps([encoded]) == (step,)
+    assert (encoded.keys(), encoded["kind"]) == (RELEASED_FIELDS, kind.value)
+    released = encoded | {"kind": stand_in, "argument": f"{kind.value} {encoded['argument']}".rstrip()}
+    assert decode_steps([encoded, released]) == (step, step)
 
 
 def test_every_family_of_options_has_an_example():

@@ -14,6 +14,7 @@ from unittest import mock
 import pytest
 
 from services.host import processor_time
+from services.host.processes import Process
 from services.host.processor_time import LoadAwareDeadline, is_process_hung
 from tests.support.waiting import wait_until, wait_until_async
 
@@ -61,7 +62,7 @@ async def test_a_process_starved_of_cpu_is_not_hung() -> None:
 async def test_a_stopped_process_is_reported_as_hung_immediately() -> None:
     with process(BUSY_LOOP) as pid:
         os.kill(pid, signal.SIGSTOP)
-        wait_until(lambda: processor_time._is_stopped(pid))
+        wait_until(lambda: Process.of(pid).is_paused)
         with mock.patch.object(processor_time, "_OBSERVED_SECONDS", 600.0):
             assert await asyncio.wait_for(is_process_hung(pid), 30)
 

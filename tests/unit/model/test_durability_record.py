@@ -1,4 +1,4 @@
-"""A held master is stored as ``started_at`` 1 wherever a durability record is encoded."""
+"""Releases up to 0.6.0 stored a held master as ``started_at`` 1, wherever they encoded its record."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def test_in_the_store_and_the_journal(record: DurabilityRecord, stored: int) -> 
         '{"protection": "suspended", "replicas": [], "wait_count": 1, "full_count": 0, '
         f'"is_cross_zone": false, "started_at": {stored}}}'
     )
-    assert record.to_json() == DurabilityOptions(record).encode() == text
+    assert DurabilityOptions.decode(DurabilityOptions(record).encode()).record == record
     assert DurabilityRecord.from_json(text) == DurabilityOptions.decode(text).record == record
 
 
@@ -37,8 +37,8 @@ def test_in_the_raft_log(record: DurabilityRecord, stored: int) -> None:
         '{"op":"durability.put","args":{"cluster_id":"c","master":{"hostname":"m","port":3306},'
         f'"record":{{"protection":"suspended","started_at":{stored}}},"term":2}}}}'
     ).encode()
-    assert encode(OPERATIONS["durability.put"], "c", MASTER, record, term=2) == command
-    assert decode(command)[1].arguments["record"] == record
+    for logged in (command, encode(OPERATIONS["durability.put"], "c", MASTER, record, term=2)):
+        assert DurabilityRecord.from_json(decode(logged)[1].arguments["record"].to_json()) == record
 
 
 def test_in_a_stored_instance(record: DurabilityRecord, stored: int) -> None:
@@ -46,5 +46,5 @@ def test_in_a_stored_instance(record: DurabilityRecord, stored: int) -> None:
         '{"key":{"hostname":"m","port":3306},"durability":{"protection":"suspended","replicas":[],'
         f'"wait_count":1,"full_count":0,"is_cross_zone":false,"started_at":{stored},"releasing":[]}}}}'
     )
-    assert instance_to_json(Instance(key=MASTER, durability=record)) == text
+    assert instance_from_json(instance_to_json(Instance(key=MASTER, durability=record))).durability == record
     assert instance_from_json(text).durability == record

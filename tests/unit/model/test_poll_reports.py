@@ -31,6 +31,7 @@ from services.monitoring.transport.report_exchange import (
     decode_reports,
     encode_reports,
 )
+from services.mysql.polling.classification import _parse_lag
 
 A, B = InstanceKey("a", 1), InstanceKey("b", 2)
 KEYS = (A, B)
@@ -204,7 +205,7 @@ EAST = Channel(name="east", receiver_state=ThreadState.RUNNING)
         ({"uptime_seconds": 5}, {"uptime_seconds": 9}, ChangeLevel.NOTHING, False),
         ({"uptime_seconds": 9}, {"uptime_seconds": 5}, ChangeLevel.STATE, None),  # it was restarted
         ({"executed_gtid_set": "u:1"}, {"executed_gtid_set": "u:1-2"}, ChangeLevel.MOVED, True),
-        ({}, {"replication_lag_seconds": 10**30}, ChangeLevel.MOVED, True),
+        ({}, {"replication_lag_seconds": _parse_lag("1e30")}, ChangeLevel.MOVED, True),
         ({"gtid_io_pos": "0-1-10"}, {"gtid_io_pos": "0-1-9"}, ChangeLevel.STATE, None),
         ({"read_only": True}, {"read_only": False}, ChangeLevel.STATE, None),
         ({"version": "9.6.0"}, {"version": "9.7.0", "executed_gtid_set": "u:1"}, ChangeLevel.STATE, None),

@@ -17,6 +17,8 @@ from services.model.keys import InstanceKey
 from services.mysql.connection import Connection
 from services.operations.service import OperationService
 from services.planning.operations.request import OperationRequest
+from services.planning.plan import Step
+from services.planning.step_kinds import StepKind
 from services.store.store import Store
 from tests.support.changes.coordinators import RecordingObserver, build_coordinator
 from tests.support.changes.fakes import FakeLease
@@ -142,3 +144,18 @@ async def test_a_witness_is_not_restored_during_a_recovery(
     restoring.cancel()
     await asyncio.wait({restoring})
     assert states.of("c1") is State.WATCHED
+
+
+async def test_a_failover_cancels_an_attempt_and_keeps_its_own_lock(store, connection_attempts) -> None:
+    runner, view = build_coordinator(store).runner, view_of()
+    steps = [Step(number=1, stage=1, kind=StepKind.RESTORE_LIMITS, instance=MASTER)]
+    attempt = asyncio.ensure_future(runner.attempt(steps, view, FakeLease()))
+    await wait_until_async(lambda: connection_attempts)
+    assert not runner.locks.is_free(view.cluster.id, State.OPERATING)
+
+    failover = runner.locks.acquire([view.cluster.id], "a failover", State.CONFIRMING)
+
+    assert (await attempt).failures == {}
+    assert runner.states.of(view.cluster.id) is State.CONFIRMING
+    runner.locks.release(failover)
+    assert runner.locks.is_free(view.cluster.id, State.OPERATING)

@@ -100,8 +100,7 @@ def test_blocked_commits_are_reported_only_if_the_semi_sync_replica_is_seen_to_b
     assert ("probably blocked" in warning) is is_reported
 
 
-def test_the_record_stores_the_releasing_field_only_while_a_release_is_pending(site):
-    assert "releasing" not in site["m"].durability.to_json()
+def test_the_record_stores_a_pending_release(site):
     enable_semi_sync_on_a(site)
     assert DurabilityRecord.from_json(site["m"].durability.to_json()) == site["m"].durability
 

@@ -22,7 +22,7 @@ UNFINISHED = {"is_downtimed": True, "downtime_kind": DowntimeKind.REBUILD}
     ("master", "replica", "is_master"),
     [
         ({}, {}, True),
-        ({"downtime_reason": "backup"}, {}, False),
+        ({"downtime_kind": DowntimeKind.OPERATOR}, {}, False),
         ({"read_only": True}, {}, False),
         ({}, {"receiver_state": ThreadState.STOPPED}, False),
         ({}, {"executed_gtid_set": transactions("m:1-5 b:1")}, False),

@@ -59,7 +59,7 @@ def plain_plan(goal, variables=MYSQL, names="ab", **facts):
 
 
 def position(plan, text):
-    return max(number for number, step in enumerate(plan) if text in str(step))
+    return max(number for number, step in enumerate(plan) if text in f"{step} {step.lines}")
 
 
 @pytest.mark.parametrize(("variables", "facts"), [(MYSQL, {}), (MARIADB, ON_MARIADB)])
@@ -69,7 +69,7 @@ def test_the_default_plan_gives_every_server_the_same_options_without_semi_sync(
     assert "read_only = ON" in str(lines(plan, Action.OPTIONS, "m"))
     assert "semi_sync" not in str([lines(plan, Action.OPTIONS), lines(plan, Action.SQL)])
     assert RECOMMENDED.items() <= added_keys(plan).items()
-    assert ("mysql_clone.so" in str(plan)) is (variables is MYSQL)
+    assert ("mysql_clone.so" in str(lines(plan, Action.SQL))) is (variables is MYSQL)
 
 
 def test_mariadb_gets_the_replication_account_and_the_script_before_the_keys_that_use_them():
@@ -113,7 +113,7 @@ def test_a_key_that_the_operator_has_set_is_not_changed(name):
     left_out = {"ReplicationUser", "ReplicationPassword"} if name.startswith("Replication") else {name}
     assert everything.keys() - added_keys(plan).keys() - {"RejoinByRewind"} == left_out
     assert ("RejoinByRewind" in added_keys(plan)) is (name != "RejoinPolicy")
-    assert ("mysql_clone.so" in str(plan)) is (name != "RejoinPolicy")
+    assert ("mysql_clone.so" in str(lines(plan, Action.SQL))) is (name != "RejoinPolicy")
 
 
 def test_semi_sync_by_hand_is_removed_from_the_master_only_once_it_starts_read_only_under_the_policy():
@@ -125,7 +125,7 @@ def test_semi_sync_by_hand_is_removed_from_the_master_only_once_it_starts_read_o
     for name, persisted in {"m": source, "a": acknowledges, "b": acknowledges}.items():
         assert lines(plan, Action.REMOVE_OPTIONS, name) == [source, acknowledges]
         assert f"RESET PERSIST IF EXISTS {persisted}" in lines(plan, Action.SQL, name)
-    assert "SET PERSIST rpl" not in str(plan).replace("RESET PERSIST", "")
+    assert "SET PERSIST rpl" not in str(lines(plan, Action.SQL)).replace("RESET PERSIST", "")
     assert own.confirm_sql(source) in plan[-1].body
     order = ("restart the server", "DurabilityPolicy", "super_read_only = ON", "delete any line")
     positions = [position(plan, text) for text in order]
@@ -213,7 +213,7 @@ def test_the_plan_keeps_replica_side_semi_sync_out_of_a_mariadb_masters_option_f
     found = [line for line in lines(plan, Action.OPTIONS, "m") if "slave_enabled" in line]
     assert found == ([] if goal.is_managed else ["rpl_semi_sync_slave_enabled = OFF"])
     assert ("rpl_semi_sync_slave_enabled" in lines(plan, Action.REMOVE_OPTIONS, "m")) is goal.is_managed
-    assert own.confirm_sql("rpl_semi_sync_slave_enabled") in lines(plan, Action.SQL, "m")
+    assert str(own.confirm_sql("rpl_semi_sync_slave_enabled")) in lines(plan, Action.SQL, "m")
 
 
 def test_unreadable_option_files_give_a_note_but_no_boot_risk():
