@@ -102,6 +102,7 @@ def select_count(server: MySQLServer) -> int:
 
 
 @pytest.mark.long
+@pytest.mark.with_ray
 def test_a_probe_that_missed_its_assignment_gets_it_within_three_intervals(
     mariadbd: Mysqld, make_node: MakeNode
 ) -> None:
@@ -121,6 +122,7 @@ def test_a_probe_that_missed_its_assignment_gets_it_within_three_intervals(
 
 
 @pytest.mark.long
+@pytest.mark.with_ray
 @pytest.mark.timeout(1200)
 def test_forty_servers_are_all_polled_however_busy_the_machine_is(
     mariadbd: Mysqld, make_node: MakeNode

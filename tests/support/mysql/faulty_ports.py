@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from services.model.keys import InstanceKey
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+_HANDOVER_ITERATIONS = 4
 _TLS_HELLO = b"\x16\x03\x01"
 
 
@@ -33,6 +34,10 @@ async def bad_server(serve: Serve) -> AsyncIterator[InstanceKey]:
     try:
         yield InstanceKey("127.0.0.1", server.sockets[0].getsockname()[1])
     finally:
+        # asyncio leaks a connection that it has accepted but not yet handed over when the server closes.
+        asyncio.get_running_loop().remove_reader(server.sockets[0].fileno())
+        for _ in range(_HANDOVER_ITERATIONS):
+            await asyncio.sleep(0)
         server.close()
         for task in tasks:
             task.cancel()
