@@ -212,3 +212,12 @@ def test_on_mariadb_the_group_commit_count_substitutes_for_connection_ids():
     assert allows(3)
     assert allows(4, seen_waiting=gtids("0-1-12..12"))
     assert not allows(5, seen_waiting=gtids("0-1-12..12"))
+
+
+def test_transactions_with_reused_gtids_must_be_saved_too():
+    facts = replace(CRASHED, reused=gtids("0-1-9..10"), save_error="the disk is full")
+    assert "not saved (the disk is full)" in delete_gate(facts).refused[Condition.SAVED]
+
+
+def test_a_commit_that_is_logged_one_second_after_the_failover_may_precede_it():
+    assert delete_gate(replace(CRASHED, writes=replace(WRITES, seconds_after_failover=1.0))).is_allowed
