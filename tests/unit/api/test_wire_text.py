@@ -19,6 +19,7 @@ from services.model.abilities import Feature
 from services.model.channel import Channel, ChannelTls
 from services.model.commit_wait import CommitWait, WaitCause
 from services.model.coordinates import BinlogCoordinates
+from services.model.downtime_kinds import DowntimeKind
 from services.model.external_channel import ExternalChannel
 from services.model.instance import CheckOutcome, Instance, Predecessor, ThreadState
 from services.model.keys import InstanceKey
@@ -70,6 +71,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     DurabilityRecord: st.builds(DurabilityRecord, wait_count=_WHOLE),
     ClusterRecord: st.just(ClusterRecord()),
     ThreadState: st.sampled_from(ThreadState),
+    DowntimeKind: st.sampled_from(DowntimeKind),
     CheckOutcome: st.sampled_from(CheckOutcome),
     Predecessor | None: st.none(),  # the API does not show it
     CommitWait | None: st.none() | st.builds(CommitWait, st.sampled_from(WaitCause), _WHOLE, _WHOLE),

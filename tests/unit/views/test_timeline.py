@@ -10,12 +10,12 @@ from services.changes.journal.plans import PLAN_KIND, encode_steps
 from services.changes.journal.recovery_record import Decision, StepRun
 from services.model.instance import ThreadState
 from services.model.keys import NO_KEY
+from services.model.records.notes import NoteCode
 from services.model.records.recoveries import (
     AnalysisEntry,
     JournalEntry,
     JournalPhase,
     Recovery,
-    RecoveryStep,
 )
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.failover_plan import plan_freeze, plan_promotion
@@ -40,10 +40,6 @@ RECOVERY = Recovery(
     term=41,
 )
 ENDED = "2026-03-14T01:41:08Z"
-
-
-def audit_steps(*lines: str) -> list[RecoveryStep]:
-    return [RecoveryStep(recovery_uid="1:a", audit_at=ENDED, message=line) for line in lines]
 
 
 def recorded_decision() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
@@ -71,15 +67,20 @@ def recorded_decision() -> tuple[RecordedDecision, tuple[StepRun, ...]]:
 def test_a_finished_recovery_shows_steps_evidence_hooks_and_the_new_topology() -> None:
     decision, runs = recorded_decision()
     ended = replace(RECOVERY, recovery_end_timestamp=ENDED, is_successful=True, successor_key=key("a"))
-    lines = audit_steps(
-        "DeadMaster: m:3306 refuses connections [+0.001 s]",
-        "candidate a:3306 may be promoted: holds everything [+0.015 s]",
-        "FenceProcesses 1 of 2 ended in 0.051 s: exit code 0; output: vip [+0.090 s]\nwithdrawn",
-        "FenceProcesses 2 of 2 ended in 1.000 s: killed after 1 s [+0.090 s]",
-    )
-    found = build_timeline(
-        ended, StoredExplanation(version="1", decisions=(decision,), steps=runs), (), lines, ShortNames(())
-    )
+    withdrawn = {"name": "FenceProcesses 1", "seconds": 0.051, "exit_code": 0, "output": "vip\nwithdrawn"}
+    killed = {"name": "FenceProcesses 2", "seconds": 1.0, "exit_code": None, "output": ""}
+    facts = [
+        {"code": NoteCode.EVIDENCE, "after": 0.001, "fields": {"text": "m:3306 refuses connections"}},
+        {"code": NoteCode.RANKED, "after": 0.015},
+        {"code": NoteCode.HOOK_ENDED, "after": 0.09, "fields": withdrawn | {"failure": ""}},
+        {"code": NoteCode.HOOK_ENDED, "after": 0.09, "fields": killed | {"failure": "killed after 1 s"}},
+    ]
+    entry = JournalEntry(
+        recovery_uid="1:a", term=41, step_no=0, kind="facts", phase=JournalPhase.DONE, at=ENDED,
+        detail=json.dumps(facts),
+    )  # fmt: skip
+    explained = StoredExplanation(version="1", decisions=(decision,), steps=runs)
+    found = build_timeline(ended, explained, (entry,), (), ShortNames(()))
     assert (found.state, found.sentence, found.lost) == ("done", "m died. a took over.", "None")
     assert [step.phase for step in found.steps][:3] == ["Freeze", "Freeze", "Rank"]
     made_writable = next(step for step in found.steps if step.phase == "Open")
