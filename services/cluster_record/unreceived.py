@@ -14,7 +14,6 @@ def has_unreceived(replica: Instance, source: Instance) -> bool:
         return False
     if not replica.last_check_outcome is source.last_check_outcome is CheckOutcome.OK:
         return False
-    uses_gtid = replica.using_oracle_gtid or replica.using_mariadb_gtid
-    if uses_gtid and not parse_gtids_for(source, source.executed) - transactions_on(replica, source):
+    if replica.uses_gtid and not parse_gtids_for(source, source.executed) - transactions_on(replica, source):
         return False  # its position may await the next heartbeat
     return bool(replica.read_coordinates.log_file) and replica.read_coordinates < source.self_coordinates

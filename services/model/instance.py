@@ -359,12 +359,16 @@ class Instance(Value, frozen=True, kw_only=True):
         return self.downtime_kind is DowntimeKind.REBUILD
 
     @property
+    def uses_gtid(self) -> bool:
+        return self.using_oracle_gtid or self.using_mariadb_gtid
+
+    @property
     def is_replica(self) -> bool:
         """Return whether a source (even a detached one) is configured, with a log position or with GTID."""
         return (
             self.master_key.hostname not in ("", "_")
             and self.master_key.port != 0
-            and (bool(self.read_coordinates.log_file) or self.using_oracle_gtid or self.using_mariadb_gtid)
+            and (bool(self.read_coordinates.log_file) or self.uses_gtid)
         )
 
     @property

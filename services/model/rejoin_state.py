@@ -120,7 +120,7 @@ def has_unreadable_relay_log(replica: Instance) -> bool:
     """Return whether the SQL thread has stopped at a damaged relay log that GTIDs allow to fetch again."""
     is_stopped = replica.applier_state is ThreadState.STOPPED
     is_damaged = is_stopped and is_relay_log_error(replica.last_sql_errno or 0, replica.last_sql_error)
-    return is_damaged and (replica.using_oracle_gtid or replica.using_mariadb_gtid)
+    return is_damaged and replica.uses_gtid
 
 
 def purged_logs_advice(replica: Instance, source: Instance | None) -> Advice:

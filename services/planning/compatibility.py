@@ -36,10 +36,6 @@ class GtidGap:
     """Errant transactions of the source that the replica would receive."""
 
 
-def uses_gtid(replica: Instance) -> bool:
-    return replica.using_oracle_gtid or replica.using_mariadb_gtid
-
-
 def keeps_relay_log(replica: Instance) -> bool:
     """Return whether retrieved transactions survive a change of source. MariaDB has to apply them first."""
     return replica.applier_state is ThreadState.RUNNING and not (
@@ -65,7 +61,7 @@ def why_cannot_follow(
     if in_place_of is not None and not _supplies_same_data(replica, in_place_of, source):
         return f"{source.key} and {in_place_of.key} have different replication filters"
     if gap is None:
-        if reason := _why_gtid_mismatch(replica, source) if uses_gtid(replica) else "":
+        if reason := _why_gtid_mismatch(replica, source) if replica.uses_gtid else "":
             return reason
         if reason := why_would_skip(replica, source):
             return reason
@@ -144,7 +140,7 @@ def _why_gtid_mismatch(replica: Instance, source: Instance) -> str:
 
 
 def _polled_gap(replica: Instance, source: Instance) -> GtidGap:
-    by_gtid = uses_gtid(replica) if replica.is_replica else uses_gtid(source) or not source.is_replica
+    by_gtid = replica.uses_gtid if replica.is_replica else source.uses_gtid or not source.is_replica
     if not by_gtid or not (source.gtid_purged or source.gtid_binlog_start or source.gtid_errant):
         return GtidGap()
     retrieved = replica.retrieved_gtid_set or replica.gtid_io_pos if keeps_relay_log(replica) else ""
@@ -238,7 +234,7 @@ def _why_filtered(replica: Instance, source: Instance) -> str:
 def _why_server_refuses(replica: Instance, source: Instance) -> str:
     if not replica.accepts_newer_source and is_older(replica, source):
         return f"{source.key} is newer, and replica_allow_higher_version_source is OFF on {replica.key}"
-    if source.has_innodb_binlog and replica.is_replica and not uses_gtid(replica):
+    if source.has_innodb_binlog and replica.is_replica and not replica.uses_gtid:
         return f"{source.key} has binlog_storage_engine = innodb, which needs GTID on {replica.key}"
     is_plain = replica.is_replica and not replica.allow_tls and replica.master_key != source.key
     if is_plain and ("require_secure_transport", "ON") in (source.master_settings or ()):

@@ -64,8 +64,9 @@ class Part:
         """Return pytest's options for the parallel tests, and then for those that need an idle machine."""
         if self is DEFAULT:
             return [("-m", self.marks, "--numprocesses", "2", *_BY_FILE)]
-        # Tests often wait, so two cores can serve three workers. More only delay the servers and nodes.
-        parallel = ("-m", f"{self.marks} and not alone", "--numprocesses", "3", *_BY_FILE)
+        # Each node of `extended` runs on Ray, so more than three would only delay each other.
+        workers = ("3",) if self is EXTENDED else ("9", "-p", "tests.runner.admission")
+        parallel = ("-m", f"{self.marks} and not alone", "--numprocesses", *workers, *_BY_FILE)
         return [parallel, ("-m", f"{self.marks} and alone")]
 
 

@@ -102,12 +102,11 @@ def _status(instance: Instance, policy: RenderPolicy) -> str:
 
 
 def _extras(instance: Instance) -> str:
-    replicates_by_gtid = instance.using_oracle_gtid or instance.using_mariadb_gtid
     extras = (
         (">>", instance.log_bin_enabled and instance.log_replica_updates_enabled),
         (
             "GTID:errant" if instance.gtid_errant else "GTID",
-            replicates_by_gtid or instance.supports_oracle_gtid,
+            instance.uses_gtid or instance.supports_oracle_gtid,
         ),
         ("P-GTID", instance.using_pseudo_gtid),
         ("semi:master", instance.semi_sync_master_status),

@@ -7,7 +7,6 @@ from services.model.gtid import GtidSet, GtidSyntaxError
 from services.model.instance import Instance, ThreadState
 from services.model.rejoin_state import transactions_missing_on_successor, why_not_comparable
 from services.model.tags import SKIPPED_TRANSACTION
-from services.planning.compatibility import uses_gtid
 from services.planning.control_replication import running_threads, why_not_replica
 from services.planning.control_subject import Subject, step
 from services.planning.plan import Step
@@ -23,7 +22,7 @@ def why_not_enable(subject: Subject) -> str:
     reason = why_not_replica(subject)
     if reason:
         return reason
-    if uses_gtid(instance):
+    if instance.uses_gtid:
         return f"{instance.key} already uses GTID"
     if source is None:
         return f"its source {instance.master_key} has not been discovered"
@@ -49,7 +48,7 @@ def enable(subject: Subject) -> _Steps:
 
 def why_not_disable(subject: Subject) -> str:
     reason = why_not_replica(subject)
-    if reason or uses_gtid(subject.instance):
+    if reason or subject.instance.uses_gtid:
         return reason
     return f"{subject.instance.key} is not using GTID"
 

@@ -25,7 +25,7 @@ from services.model.topology.aliases import is_lost_or_rebuilding
 from services.model.topology.merging import has_lossless_settings
 from services.model.topology.outside_readers import unpolled_replicas
 from services.model.versions import Version
-from services.planning.compatibility import GtidGap, uses_gtid, why_cannot_follow
+from services.planning.compatibility import GtidGap, why_cannot_follow
 from services.planning.control_replication import disable_source_step
 from services.planning.control_subject import step
 from services.planning.eligibility import promotion_rule_rank
@@ -370,7 +370,7 @@ def _why_not_donor(donor: Instance, target: Instance, master: Instance, request:
         ),
         (is_replica and donor.has_skipped_transaction, f"is tagged {SKIPPED_TRANSACTION}"),
         (is_replica and donor.unverified_tables, f"is tagged {UNVERIFIED_TABLES}"),
-        (is_replica and not (donor.replication_running and uses_gtid(donor)), "does not replicate by GTID"),
+        (is_replica and not (donor.replication_running and donor.uses_gtid), "does not replicate by GTID"),
         (is_replica and donor.master_key != master.key and request.donor == NO_KEY, "is an indirect replica"),
         (is_replica and donor.has_replication_filters, "has replication filters"),
         (donor.sql_delay_seconds > 0, "is delayed"),

@@ -24,7 +24,7 @@ from services.model.rejoin_state import (
 )
 from services.model.tags import INCOMPLETE_REWIND
 from services.model.transactions import TransactionSet
-from services.planning.compatibility import uses_gtid, why_cannot_follow, why_would_skip
+from services.planning.compatibility import why_cannot_follow, why_would_skip
 from services.planning.control_replication import disable_source_step, threads_to_keep
 from services.planning.control_subject import step
 from services.planning.credentials import credentials_fix
@@ -134,7 +134,7 @@ def plan_replica_rejoin(
     """
     try:
         replica, new = servers.server(lost), servers.server(master)
-        if not uses_gtid(replica):
+        if not replica.uses_gtid:
             return Refusal.because(Prose(f"{lost} does not replicate by GTID: ", rebuild_advice(replica)))
         _check_can_rejoin(without_relay_log(replica) if expendable else replica, new, servers, "")
     except (MoveRefusedError, GtidSyntaxError) as error:
@@ -241,7 +241,7 @@ def _channel_template(
     replicas = [
         peer for peer in servers.replicas_of(new.key) if peer.key != old.key and peer.is_last_check_valid
     ]
-    by_gtid = [replica for replica in replicas if uses_gtid(replica)]
+    by_gtid = [replica for replica in replicas if replica.uses_gtid]
     if replicas and not by_gtid:
         raise MoveRefusedError(
             f"the replicas of {new.key} do not use GTID: attach {old.key} as a replica manually"

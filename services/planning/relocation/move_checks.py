@@ -20,7 +20,6 @@ from services.model.keys import InstanceKey
 from services.model.rejoin_state import executed_or_retrieved
 from services.planning.compatibility import (
     ReplicationPolicy,
-    uses_gtid,
     why_cannot_auto_position,
     why_cannot_follow,
 )
@@ -109,9 +108,9 @@ class Servers:
         if replica.key == source.key or self._is_descendant(source.key, replica.key):
             raise MoveRefusedError(f"{source.key} is either {replica.key} itself or one of its replicas")
         self.check_can_follow(replica, source)
-        if by_gtid and not uses_gtid(replica):
+        if by_gtid and not replica.uses_gtid:
             raise MoveRefusedError(why_cannot_auto_position(replica, source))
-        if uses_gtid(replica):
+        if replica.uses_gtid:
             if source.key != replica.master_key:
                 self._check_no_extra_transactions(replica, source)
             return StepKind.MOVE
@@ -254,7 +253,7 @@ def check_co_master(servers: Servers, replica: Instance, master: Instance) -> No
     elif master.is_replica:
         raise MoveRefusedError(f"{master.key} is not a real master: it replicates from {master.master_key}")
     servers.check_can_follow(master, replica)
-    if master.is_replica and not uses_gtid(replica):
+    if master.is_replica and not replica.uses_gtid:
         raise MoveRefusedError(
             Prose(
                 f"{replica.key} does not replicate by GTID, and {master.key} replicates from "

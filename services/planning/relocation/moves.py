@@ -10,7 +10,7 @@ from itertools import count
 from services.model.addresses import match_nothing
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.compatibility import ReplicationPolicy, uses_gtid
+from services.planning.compatibility import ReplicationPolicy
 from services.planning.plan import Plan, Refusal, Step
 from services.planning.relocation.move_checks import MoveRefusedError, Servers, check_co_master
 from services.planning.relocation.regrouping import most_advanced_replica
@@ -79,7 +79,7 @@ def _move_step(number: int, stage: int, move: _Move) -> Step:
         instance=replica.key,
         source=source.key,
         source_name=source.unresolved_hostname,
-        by_position=move.kind is StepKind.FOLLOW and not uses_gtid(source),
+        by_position=move.kind is StepKind.FOLLOW and not source.uses_gtid,
         options=MoveOptions(reconnects=True) if reconnects else MoveOptions(origin=replica.master_key),
         required=move.required,
         threads=Threads.RECEIVER

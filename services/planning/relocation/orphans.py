@@ -19,7 +19,6 @@ from dataclasses import dataclass, field, replace
 
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.compatibility import uses_gtid
 from services.planning.plan import Plan, Step
 from services.planning.relocation.move_checks import MoveRefusedError, Servers
 from services.planning.relocation.moves import single_move
@@ -213,13 +212,13 @@ class _Round:
         _check_replicating(target, self.failed)
         _check_galera_gtids(target, self.failed)
         self.servers.check_can_follow(orphan, target, in_place_of=self.failed)
-        if uses_gtid(orphan) or self.failed.is_last_check_valid:
+        if orphan.uses_gtid or self.failed.is_last_check_valid:
             return single_move(orphan, target, self.servers.move_kind(orphan, target))
         return _move_by_position(orphan, self.failed, target)
 
     def plan_first_move(self, orphans: Sequence[Instance], targets: Sequence[Instance]) -> Step | None:
         """Plan to move the most advanced orphan, provided that all the others can then replicate from it."""
-        able = list(orphans) if all(map(uses_gtid, orphans)) else []
+        able = list(orphans) if all(orphan.uses_gtid for orphan in orphans) else []
         while len(able) > 1:
             try:
                 chosen = most_advanced_replica(self.failed, able, self.servers.ignores)

@@ -54,7 +54,7 @@ def _received_position(replica: Instance) -> tuple[int, int]:
 
 def with_pending_release(record: DurabilityRecord, replica: Instance) -> DurabilityRecord:
     """Add a joining replica's release. Without GTID, the restart of its IO thread releases the commits."""
-    if not _uses_gtid(replica):
+    if not replica.uses_gtid:
         return record
     return replace(record, releasing=tuple(sorted({*record.releasing, replica.key})))
 
@@ -63,7 +63,7 @@ def without_needless_releases(record: DurabilityRecord, replicas: Sequence[Insta
     """For a master that is reachable again, keep only the replicas that may have to return to GTID."""
     if not record.releasing:
         return record
-    left = {replica.key for replica in replicas if not (replica.is_last_check_valid and _uses_gtid(replica))}
+    left = {replica.key for replica in replicas if not (replica.is_last_check_valid and replica.uses_gtid)}
     return replace(record, releasing=tuple(key for key in record.releasing if key in left))
 
 
@@ -80,7 +80,3 @@ def pending_releases(master: Instance, servers: Sequence[Instance]) -> Iterator[
                 step(replica, StepKind.ACKNOWLEDGE_RECEIVED, what, source=master.key),
                 record_durability_step(master, replace(record, releasing=rest)),
             )
-
-
-def _uses_gtid(replica: Instance) -> bool:
-    return replica.using_oracle_gtid or replica.using_mariadb_gtid

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from services.model.gtid import GtidSet
 from services.model.instance import Instance
 from services.model.rejoin_state import needs_purged_logs
-from services.planning.compatibility import uses_gtid
 from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 
@@ -19,7 +18,7 @@ def gtid_steps(master: ServerSetup, replicas: Sequence[ServerSetup]) -> Iterator
         yield from _consistency_steps(master, replicas)
         yield from _mode_steps(master, replicas)
     for replica in replicas:
-        if uses_gtid(replica.instance):
+        if replica.instance.uses_gtid:
             continue
         if _lacks_history(replica.instance, master.instance):
             text = "its GTID set lacks old transactions: set gtid_purged, or copy the master, and check again"
