@@ -34,9 +34,7 @@ def outage_advice(facts: Facts, topology: Topology) -> Advice:
         or not facts.count_valid
     ):
         return NO_ADVICE
-    is_connected = any(
-        r.is_last_check_valid and r.receiver_state is ThreadState.RUNNING for r in facts.replicas
-    )
+    is_connected = any(r.is_receiving for r in facts.replicas)
     if is_connected and not master.last_check_outcome.is_timeout:
         return NO_ADVICE  # every crash looks like this for the first few milliseconds
     return Advice("", "if it is really down, run ", Command("force-master-failover", master.key))

@@ -21,7 +21,6 @@ from services.model.plurals import pluralize
 from services.model.receiver_restarts import lacks_stored_login, unstored_login_advice
 from services.model.rejoin_state import has_unreadable_relay_log
 from services.model.topology.merging import has_lossless_settings
-from services.planning.frozen_cluster import is_receiving
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import count_possible_acknowledgers, is_cut_off
@@ -82,7 +81,7 @@ def blocked_commits_warning(facts: Facts, policy: DurabilityPolicy) -> Advice:
 def _cut_off_warning(facts: Facts) -> Advice:
     """Warn if an unreachable master is still connected to replicas, but too few of them can acknowledge."""
     master = facts.instance
-    is_connected = not facts.failed_witness and any(map(is_receiving, facts.replicas))
+    is_connected = not facts.failed_witness and any(one.is_receiving for one in facts.replicas)
     # Replicas that this node cannot poll may well be acknowledging.
     clients = clients_of(master, facts.replicas)
     unseen = sum(

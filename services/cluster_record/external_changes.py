@@ -10,7 +10,7 @@ from services.cluster_record.outside_promotions import (
     replicates_from,
 )
 from services.cluster_record.updates import stray_members
-from services.model.instance import Instance, ThreadState
+from services.model.instance import Instance
 from services.model.keys import InstanceKey
 from services.model.topology.tree import Topology
 
@@ -46,10 +46,7 @@ def may_yet_be_promoted(topology: Topology, root: Instance) -> bool:
 
 def is_replaced_by(topology: Topology, master: Instance, successor: Instance) -> bool:
     """Return whether a failover that was imported from orchestrator still holds."""
-    is_followed = any(
-        replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
-        for replica in topology.replicas_of(master.key)
-    )
+    is_followed = any(replica.is_receiving for replica in topology.replicas_of(master.key))
     return _accepts_writes(successor) and is_out_of_service(master) and not is_followed
 
 

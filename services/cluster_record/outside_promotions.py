@@ -121,11 +121,11 @@ def _promoted_member(master: Instance, servers: Servers) -> Instance | None:
         root.key: root for root in roots.values() if _is_writable_root(root) or _has_left(root, master)
     }
     replicas = [server for server in servers.values() if server.master_key == master.key]
-    if len(writers) != 1 or any(map(_is_receiving, replicas)):
+    if len(writers) != 1 or any(one.is_receiving for one in replicas):
         return None
     (new,) = writers.values()
     member = _recorded_as(new, record)
-    is_followed = any(_is_receiving(server) and roots[server.key] is new for server in members)
+    is_followed = any(server.is_receiving and roots[server.key] is new for server in members)
     # If the master is intentionally read-only, a replica that is merely down still counts as its replica.
     is_deliberate = master.is_last_check_valid and record.writes is not WriteState.WRITABLE
     is_abandoned = not any(replica.is_last_check_valid or is_deliberate for replica in replicas)
@@ -255,7 +255,7 @@ def _was_left_for(servers: Servers, master: Instance, other: InstanceKey) -> boo
 def replicates_from(servers: Servers, replica: Instance, master: InstanceKey) -> bool:
     """Return whether a server receives from ``master``, directly or through running IO threads."""
     for link in _chain(replica, servers):
-        if link.key == master or not _is_receiving(link):
+        if link.key == master or not link.is_receiving:
             break
         if link.master_key == master:
             return True
@@ -269,10 +269,6 @@ def _chain(server: Instance, servers: Servers) -> list[Instance]:
         server = servers[server.master_key]
         chain[server.key] = server
     return list(chain.values())
-
-
-def _is_receiving(server: Instance) -> bool:
-    return server.is_last_check_valid and server.receiver_state is ThreadState.RUNNING
 
 
 def _is_writable_root(server: Instance) -> bool:

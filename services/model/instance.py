@@ -359,6 +359,10 @@ class Instance(Value, frozen=True, kw_only=True):
         return self.downtime_kind is DowntimeKind.REBUILD
 
     @property
+    def is_receiving(self) -> bool:
+        return self.is_last_check_valid and self.receiver_state is ThreadState.RUNNING
+
+    @property
     def uses_gtid(self) -> bool:
         return self.using_oracle_gtid or self.using_mariadb_gtid
 

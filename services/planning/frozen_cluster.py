@@ -42,10 +42,6 @@ def acknowledges(replica: Instance) -> bool:
     return replica.semi_sync_replica_enabled or replica.semi_sync_replica_status
 
 
-def is_receiving(replica: Instance) -> bool:
-    return replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
-
-
 def was_never_seen(failed: Instance) -> bool:
     """Return whether the master was already down at the first poll, so that its settings are unknown."""
     return not failed.seen_at and not failed.last_seen_timestamp and failed.version == "Unknown"

@@ -5,17 +5,17 @@ from __future__ import annotations
 import fcntl
 import signal
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pymysql
 from pymysql.cursors import DictCursor
 
 from services.model.keys import InstanceKey
-from services.mysql.dialect import dialect_for, modern_columns
+from services.mysql.channels.replica_status import ReplicaStatus, select_status
+from services.mysql.dialect import dialect_for
 from services.mysql.protocol.column_values import flag
 from services.mysql.protocol.session_state import SessionDriver
 from services.sandbox.accounts import Account
@@ -119,17 +119,13 @@ def _inspect_server(state: Sandbox, name: str, key: InstanceKey) -> ServerView:
     except pymysql.MySQLError, OSError:
         return ServerView(key, process.pid)
     view = ServerView(key, process.pid, answers=True, writable=writable)
-    if not channel:
+    if channel is None:
         return view
-    return replace(
-        view,
-        source=InstanceKey(str(channel["Source_Host"]), int(channel["Source_Port"])),
-        replicating=channel["Replica_IO_Running"] == channel["Replica_SQL_Running"] == "Yes",
-    )
+    return replace(view, source=channel.source, replicating=channel.is_receiving and channel.is_applying)
 
 
-def _query_state(key: InstanceKey, account: Account) -> tuple[bool, Mapping[str, Any]]:
-    """Return whether a server is writable, and its replica status (empty if it is not a replica)."""
+def _query_state(key: InstanceKey, account: Account) -> tuple[bool, ReplicaStatus | None]:
+    """Return whether a server is writable, and its replica status if it has one."""
     connection = SessionDriver(
         host=key.hostname,
         port=key.port,
@@ -144,7 +140,7 @@ def _query_state(key: InstanceKey, account: Account) -> tuple[bool, Mapping[str,
         cursor.execute("SELECT @@global.read_only AS read_only")
         row = cursor.fetchone()
         cursor.execute(dialect_for(connection.get_server_info()).replica_status)
-        return row is not None and not flag(row["read_only"]), modern_columns(cursor.fetchone() or {})
+        return row is not None and not flag(row["read_only"]), select_status(cursor.fetchall())
 
 
 @contextmanager

@@ -12,13 +12,13 @@ Each server's folder has a file that identifies its process (see ``Process.write
 from __future__ import annotations
 
 import json
-import os
 import shutil
 import time
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+from services.config import kinds
 from services.host.files import replace_file
 from services.host.ports import LOOPBACK
 from services.host.processes import Process
@@ -70,8 +70,7 @@ class Sandbox:
 
 def state_directory() -> Path:
     """Return the directory for the sandbox's state files, following the XDG base directory specification."""
-    base = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
-    return Path(base) / "orchestray" / "sandbox"
+    return kinds.state_directory() / "sandbox"
 
 
 def settings_for(account: Account, seed: InstanceKey, account_query: str) -> dict[str, Any]:

@@ -17,7 +17,7 @@ from services.model.topology.merging import LOSSLESS_TIMEOUT_MS, has_lossless_se
 from services.planning.candidates import Candidate, StallReason
 from services.planning.compatibility import is_older, keeps_relay_log, why_cannot_follow_successor, why_purged
 from services.planning.eligibility import PromotionPolicy, tolerates_filters
-from services.planning.frozen_cluster import FrozenCluster, acknowledges, is_receiving
+from services.planning.frozen_cluster import FrozenCluster, acknowledges
 from services.planning.plan import SemiSync, Step
 from services.planning.ranking import PromotionOption
 from services.planning.semi_sync.replica_selection import (
@@ -88,10 +88,12 @@ def plan_followers(
         Protection.SUSPENDED,
     )
     if policy.apply_promotion and policy.durability.is_managed and was_protected:
-        receiving += (peer for peer in own if is_receiving(peer) and peer.key not in followers.lost)
+        receiving += (peer for peer in own if peer.is_receiving and peer.key not in followers.lost)
         return _apply_durability(followers, failed, chosen.instance, own, policy, receiving=receiving)
     if policy.apply_promotion and failed.semi_sync_master_enabled:
-        return _inherit_setup(followers, failed, chosen.instance, list(filter(is_receiving, own)), policy)
+        return _inherit_setup(
+            followers, failed, chosen.instance, [one for one in own if one.is_receiving], policy
+        )
     return followers
 
 

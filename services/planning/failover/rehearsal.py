@@ -16,7 +16,7 @@ from services.planning.failover.failover_plan import plan_drain, plan_freeze, pl
 from services.planning.failover.loss import Loss, estimate_loss
 from services.planning.failover.poll_moments import extrapolate_replicas
 from services.planning.fitness import is_offline
-from services.planning.frozen_cluster import FrozenCluster, acknowledges, indirect_replicas, is_receiving
+from services.planning.frozen_cluster import FrozenCluster, acknowledges, indirect_replicas
 from services.planning.mysql_shell import shell_warning
 from services.planning.plan import FailoverPlan, Refusal, Step
 
@@ -138,7 +138,7 @@ def caveats(master: Instance, replicas: Sequence[Instance]) -> Iterator[str]:
             "is promoted, and applications wait until you run SET GLOBAL offline_mode = OFF there"
         )
     if not has_lossless_settings(master):
-        stopped = (one for one in replicas if is_receiving(one) and one.applier_state is ThreadState.STOPPED)
+        stopped = (one for one in replicas if one.is_receiving and one.applier_state is ThreadState.STOPPED)
         if replicas[1:] and (
             names := [str(replica.key) for replica in stopped if not replica.last_sql_errno]
         ):

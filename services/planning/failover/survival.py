@@ -20,7 +20,6 @@ from services.model.poll_timeouts import is_stalled
 from services.model.topology.merging import LOSSLESS_TIMEOUT_MS
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.rehearsal import rehearse
-from services.planning.frozen_cluster import is_receiving
 from services.planning.plan import FailoverPlan, Refusal, RefusalCode
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
@@ -155,7 +154,7 @@ class _CommitPredictor:
         self._usable = self._acknowledging | {
             replica.key
             for replica in direct
-            if is_receiving(replica)
+            if replica.is_receiving
             and not is_excluded_from_automation(replica)
             and not why_cannot_acknowledge(replica, master, durability)
             and (is_remote(replica, master) or not durability.requires_remote_ack(master))

@@ -10,7 +10,6 @@ from services.model.instance import Instance
 from services.model.plurals import name_list
 from services.planning.eligibility import PromotionPolicy
 from services.planning.failover.survival import Outcome, predict_commits
-from services.planning.frozen_cluster import is_receiving
 from services.planning.semi_sync.planned_stops import must_prepare_stop
 
 SECOND_POLL_SECONDS = 1.0
@@ -73,7 +72,7 @@ def needs_second_poll(master: Instance, cluster: Iterable[Instance]) -> bool:
 def _is_stalled(replica: Instance, master: Instance) -> bool:
     """Return whether a replica counts as connected, but could not acknowledge the next commit soon."""
     read, written = replica.read_coordinates, master.self_coordinates
-    if replica.master_key != master.key or not is_receiving(replica) or not read.file_number:
+    if replica.master_key != master.key or not replica.is_receiving or not read.file_number:
         return False
     files = (written.file_number or 0) - read.file_number
     backlog = written.log_pos - (0 if files else read.log_pos)

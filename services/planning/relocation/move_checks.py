@@ -135,10 +135,7 @@ class Servers:
 
     def _has_connected_replica(self, source: Instance) -> bool:
         """An offline server still admits a replication account that is an administrator."""
-        return any(
-            replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
-            for replica in self.replicas_of(source.key)
-        )
+        return any(replica.is_receiving for replica in self.replicas_of(source.key))
 
     def _positional_move_kind(self, replica: Instance, source: Instance) -> StepKind:
         if source.master_key == replica.master_key:

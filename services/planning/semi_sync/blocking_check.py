@@ -11,7 +11,6 @@ from dataclasses import dataclass
 
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
-from services.planning.frozen_cluster import is_receiving
 from services.planning.plan import Step, stages_of
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.step_kinds import FOLLOWING, MOVING, StepKind
@@ -44,7 +43,7 @@ class Shortage:
 
 
 def is_acknowledging(replica: Instance) -> bool:
-    return is_receiving(replica) and replica.semi_sync_replica_status
+    return replica.is_receiving and replica.semi_sync_replica_status
 
 
 def first_shortage(steps: Sequence[Step], cluster: Sequence[Instance]) -> Shortage | None:
@@ -133,7 +132,7 @@ class _ClusterModel:
         elif step.kind in (StepKind.START_REPLICATION, StepKind.RESTART_RECEIVER):
             server.acknowledges = server.is_enabled
         elif step.kind in (StepKind.RESTORE_THREADS, StepKind.RESTORE_SEMI_SYNC_REPLICA):
-            server.acknowledges = before.semi_sync_replica_enabled and is_receiving(before)
+            server.acknowledges = before.semi_sync_replica_enabled and before.is_receiving
 
     def _apply_source_side(self, step: Step, server: _ServerModel) -> None:
         if step.semi_sync is not None:

@@ -11,7 +11,7 @@ from services.model.instance import Instance
 from services.model.receiver_restarts import lacks_stored_login
 from services.model.records.durability_record import DurabilityRecord
 from services.planning.control_subject import step
-from services.planning.frozen_cluster import acknowledges, is_receiving
+from services.planning.frozen_cluster import acknowledges
 from services.planning.plan import Step
 from services.planning.semi_sync.replica_selection import record_durability_step
 from services.planning.step_kinds import StepKind
@@ -32,14 +32,14 @@ def count_possible_acknowledgers(replicas: Sequence[Instance]) -> int:
     An IO thread notices a partition only after ``replica_net_timeout``. Until then, the evidence is an event
     that reached a sibling but not this replica. Without one, the master may simply be idle.
     """
-    connected = [replica for replica in replicas if is_receiving(replica)]
+    connected = [replica for replica in replicas if replica.is_receiving]
     furthest = max(map(_received_position, connected), default=(0, 0))
 
     def may_be_connected(replica: Instance) -> bool:
         is_behind = _received_position(replica) < furthest
         if replica.last_check_outcome.is_timeout:  # its position is outdated, so only its siblings can tell
             return not (is_behind and all(map(_has_stalled, connected)))
-        return is_receiving(replica) and not (is_behind and _has_stalled(replica))
+        return replica.is_receiving and not (is_behind and _has_stalled(replica))
 
     return sum(acknowledges(replica) and may_be_connected(replica) for replica in replicas)
 

@@ -19,7 +19,7 @@ from services.model.receiver_restarts import may_restart_receiver
 from services.model.records.cluster_record import WriteState
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord, Protection
 from services.model.server_runs import is_same_run
-from services.planning.frozen_cluster import acknowledges, is_receiving
+from services.planning.frozen_cluster import acknowledges
 from services.planning.semi_sync.blocking_check import is_acknowledging
 from services.planning.semi_sync.commit_holders import clients_of
 from services.planning.semi_sync.cut_off_master import (
@@ -120,7 +120,7 @@ class Situation:
             if replica.key not in self._stopping
             if is_acknowledging(replica)
             or (
-                is_receiving(replica)
+                replica.is_receiving
                 # Without the master, waiting commits are released by applying the relay log.
                 and (replica.replication_running or not self.is_cut_off)
                 and self.may_join(replica)

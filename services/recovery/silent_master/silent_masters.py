@@ -109,8 +109,5 @@ def _needs_proof(view: ClusterView, master: Instance) -> bool:
     """Return whether the master timed out, or refused connections while a replica is still connected to it.
     Neither proves a failure, because a firewall can refuse connections too."""
     outcome = master.last_check_outcome
-    connected = (
-        replica.is_last_check_valid and replica.receiver_state is ThreadState.RUNNING
-        for replica in view.replicas_of(master.key)
-    )
+    connected = (replica.is_receiving for replica in view.replicas_of(master.key))
     return outcome.is_timeout or (outcome.is_connection_failure and any(connected))
