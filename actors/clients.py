@@ -79,7 +79,7 @@ class TopologyClient(ActorClient["TopologyActor"]):
     read_setup = _topology(lambda topology: topology.read_setup, seconds=20.0)
     count_clients = _topology(lambda topology: topology.count_clients, seconds=8.0)
     test_replication_login = _topology(lambda topology: topology.test_replication_login, seconds=30.0)
-    unrouted = _topology(lambda topology: topology.unrouted, seconds=2.0)
+    report_proxies = _topology(lambda topology: topology.report_proxies, seconds=2.0)
     forget = _topology(lambda topology: topology.forget, seconds=10.0)
     forget_cluster = _topology(lambda topology: topology.forget_cluster, seconds=10.0)
     follow_promotion = _topology(lambda topology: topology.follow_promotion, seconds=10.0)

@@ -146,7 +146,7 @@ class Gateway:
         server = await agent.start(await self._bind(host, port, "HAProxyAgentAddress"))
         self._agent, node.agent_warnings = agent, agent.health_warnings
         node.on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, agent.refresh)
-        self._periodic.every(1.0, lambda: best_effort(agent.report_unrouted(topology.unrouted)))
+        self._periodic.every(1.0, lambda: best_effort(agent.report_checks(topology.report_proxies)))
         return server
 
     async def _create_api_node(self, snapshot: Push, settings: Settings) -> ApiNode:

@@ -123,6 +123,8 @@ class ElectionLoop:
         self._election_events = ElectionEvents(node_id)
         self._holder = secrets.token_hex(4)
         self.other_leaders = SecondLeaderDetector()
+        self.differences: tuple[str, ...] = ()
+        """Warnings about the raft members whose settings differ."""
         self._term = 0
         self._is_leader = asyncio.Event()  # reflects the last election step
 
@@ -169,7 +171,7 @@ class ElectionLoop:
             holder=node_id,
             holder_term=holder.term if holder else 0,
             error=error or (heartbeat.last_error if heartbeat else ""),
-            warnings=self.other_leaders.warnings,
+            warnings=(*self.other_leaders.warnings, *self.differences),
             uri=raft.leader_uri if raft else row.uri if row else "",
             raft=raft,
             holder_row=row,

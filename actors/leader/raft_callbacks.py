@@ -10,12 +10,15 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
+import msgspec
+
 from actors.handles import best_effort
 from actors.leader.links import LeaderLinks
 from services.config import Settings
 from services.leadership.raft.node import RaftNode
 from services.model.keys import InstanceKey
 from services.node.discovered_servers import DISCOVERED_QUERY, decode_discovered, encode_discovered
+from services.node.settings_comparison import SETTINGS_QUERY, digests
 from services.policies.logins import polling_login
 from services.recovery.silent_master.own_view import handle_quorum_query
 
@@ -51,6 +54,8 @@ class RaftCallbacks:
         """Reply to another member's query. If this raises ValueError or NodeError, no reply is sent."""
         if question == DISCOVERED_QUERY:
             return encode_discovered(await self._topology.found_here())
+        if question == SETTINGS_QUERY:
+            return msgspec.json.encode(digests(self._settings()))
         return await handle_quorum_query(polling_login(self._settings()), question)
 
     async def collect_discovered(self, node: RaftNode) -> None:

@@ -33,6 +33,7 @@ from services.model.records.audit_messages import TermStartedMessage
 from services.model.records.recoveries import AuditEntry
 from services.node.incidents import IncidentReporter
 from services.node.publishing import Publishing
+from services.node.settings_comparison import compare_settings
 from services.operations.service import OperationService
 from services.policies.integrations import publishes_masters, webhook_policy
 from services.recovery.coordinator import Coordinator
@@ -50,6 +51,7 @@ _FAILOVER_PACKAGES = (
     "services.recovery",
 )
 _OTHER_LEADERS_SECONDS = 1.5
+_COMPARE_SECONDS = 3.0
 _CREDENTIALS_SECONDS = 10.0
 _EXPIRE_SECONDS = 5.0  # expired registrations have no effect even before they are removed
 
@@ -163,6 +165,7 @@ class RunningLeader:
             every(_OTHER_LEADERS_SECONDS, self._look_for_other_leaders)
         if isinstance(self.election, RaftElection):
             every(poll_seconds, partial(self._collect_discovered_servers, self.election))
+            every(_COMPARE_SECONDS, partial(self._compare_settings, self.election))
             every(_CREDENTIALS_SECONDS, self._refresh_raft_credentials)
         if publishes_masters(self._settings()):
             self._periodic.run(self.publishing.key_values.run)
@@ -242,6 +245,9 @@ class RunningLeader:
     async def _look_for_other_leaders(self) -> None:
         silent = self._heartbeat.silent() if self._heartbeat is not None and self._is_leader else ()
         await self.election_loop.other_leaders.ask(silent, self._settings())
+
+    async def _compare_settings(self, election: RaftElection) -> None:
+        self.election_loop.differences = await compare_settings(election.node, self._settings())
 
     async def _refresh_raft_credentials(self) -> None:
         if isinstance(self.election, RaftElection):

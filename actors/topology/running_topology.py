@@ -34,7 +34,7 @@ from services.inspection.readiness_tests import ReadinessTests
 from services.leadership.replicated_store.store import Propose, make_replicated_store
 from services.model.instance import CheckOutcome
 from services.model.keys import NO_KEY, InstanceKey
-from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError, UnavailableError
+from services.model.request_errors import NodeError, RefusedError, RequestUnconfirmedError
 from services.monitoring.fast_polling import FastPollSelector
 from services.monitoring.inventory import Inventory
 from services.monitoring.silent_receivers import SilentReceivers
@@ -45,6 +45,7 @@ from services.node.finding_webhooks import FindingWebhooks
 from services.node.health_warnings import collect_warnings
 from services.node.leader_handover import LeaderHandover
 from services.node.log_copies import LogForwarder
+from services.node.proxy_watch import ProxyWatch
 from services.node.recovery_totals import RecoveryTotals
 from services.node.startup_checks import refuse_unusable_raft_credentials
 from services.node.verdicts import read_stored_blockers
@@ -84,6 +85,7 @@ class RunningTopology:
         self.gateways = GatewaySet(spec, run, self._gateway_state, store_sync.measured.take, periodic)
         self._recovery_totals = RecoveryTotals(store, store_sync.measured.totals)
         self._receivers = SilentReceivers()
+        self._proxies = ProxyWatch(store, lambda: self.settings)
         self._memory_losses = MemoryLosses()
         self._leader = LeaderClient()
         self.handover = LeaderHandover(periodic.spawn, self.event, self._send_to_leader)
@@ -151,6 +153,7 @@ class RunningTopology:
         every(4.0, self._check_logins)
         every(1.0, self._test_readiness)
         every(2.0, self._compare_positions)
+        every(1.0, self._watch_proxies)
         every(2.0, self._examine_memory_tables)
         every(0.5, servers.keep_names)
         every(60.0, servers.forget_unseen)
@@ -319,7 +322,7 @@ class RunningTopology:
         except ConfigurationError as error:
             raise RefusedError(str(error)) from None
         except OSError as error:
-            raise UnavailableError(f"cannot save a copy of the configuration: {error}") from None
+            raise RefusedError(f"cannot save a copy of the configuration: {error}") from None
         changed = ", ".join(changed_keys(before, self.settings)) or "nothing"
         waiting = f"; restart required for: {', '.join(pending)}" if pending else ""
         self.event("reload", f"configuration reloaded, changed: {changed}{waiting}", NO_KEY, "")
@@ -338,6 +341,14 @@ class RunningTopology:
         if store_sync.is_leader and not store_sync.last_error:  # a refusal must be stored
             await self.servers.inventory.pace.make_way()
             await self.readiness.run_due()
+
+    async def _watch_proxies(self) -> None:
+        servers, store_sync = self.servers, self.servers.store_sync
+        if store_sync.is_leader and (store_sync.proxies or store_sync.proxy_report.heard):
+            await servers.inventory.pace.make_way()
+            with contextlib.suppress(StoreError):  # the health check reports store errors
+                if await self._proxies.run(servers.now(), store_sync.proxies, store_sync.proxy_report):
+                    await servers.synchronise()
 
     async def _compare_positions(self) -> None:
         self._receivers.update(self.servers.inventory)

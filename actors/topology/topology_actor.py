@@ -26,6 +26,7 @@ from services.host.process_lock import ProcessLock
 from services.host.tls_files import read_copies
 from services.model.instance import Instance
 from services.model.keys import InstanceKey
+from services.model.records.proxies import ProxyReport
 from services.model.records.replication_logins import LoginTest
 from services.model.request_errors import UnavailableError
 from services.monitoring.transport.report_exchange import decode_reports
@@ -226,9 +227,9 @@ class TopologyActor:
         await self._running.servers.synchronise()
         return result
 
-    async def unrouted(self, keys: frozenset[InstanceKey]) -> None:
-        """Record which servers HAProxy's writer checks do not name."""
-        self._running.servers.store_sync.set_unrouted(keys)
+    async def report_proxies(self, report: ProxyReport) -> None:
+        """Take the gateway's account of the proxies' writer checks."""
+        self._running.servers.store_sync.proxy_report = report
 
     async def forget(self, keys: list[InstanceKey]) -> None:
         await self._running.servers.forget(keys)

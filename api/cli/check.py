@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from api.cli.check_report import build_report
+from api.cli.client.endpoint import PACKAGED_CONFIG
+from services.config import DEFAULT_LOCATIONS
 from services.model.advice import commands_of
 from services.model.escaping import one_line
 from services.planning.setup.model import Action
@@ -26,27 +29,37 @@ def run(words: Sequence[str]) -> int:
     )
     parser.add_argument("--config", action="append", metavar="FILE", help="configuration file (JSON)")
     parser.add_argument("--json", action="store_true", help="print the report as JSON")
-    parser.add_argument("--strict", action="store_true", help="also exit with 1 for a weak security setting")
+    parser.add_argument(
+        "--strict", action="store_true", help="also exit with 1 for a weak security setting or a missing hook"
+    )
     parser.add_argument(
         "--manual-semi-sync",
         action="store_true",
         help="plan semi-sync in the option files, instead of the recommended DurabilityPolicy",
     )
+    parser.add_argument("--no-servers", action="store_true", help="check only the configuration")
     parser.add_argument("servers", nargs="*", metavar="HOST:PORT", help="seeds to add to DiscoverySeeds")
     args = parser.parse_args(words)
-    report = build_report(args.config, args.servers, is_manual=args.manual_semi_sync)
+    is_packaged = os.access(PACKAGED_CONFIG, os.R_OK) and not any(map(os.path.exists, DEFAULT_LOCATIONS))
+    files = args.config or ([str(PACKAGED_CONFIG)] if is_packaged else None)
+    report = build_report(files, None if args.no_servers else args.servers, is_manual=args.manual_semi_sync)
     sys.stdout.write(
         f"{json.dumps(report, indent=2)}\n"
         if args.json
         else "\n".join([*map(one_line, _as_text(report)), ""])
     )
-    return 1 if report["CountProblems"] or (args.strict and report["Security"]) else 0
+    return (
+        1
+        if report["CountProblems"] or (args.strict and (report["Security"] or report["MissingHooks"]))
+        else 0
+    )
 
 
 def _as_text(report: dict[str, Any]) -> Iterator[str]:
     yield from (f"error: {text}" for text in report["Errors"])
     reviewed = {weakness["Warning"] for weakness in report["Security"]}
     yield from (f"warning: {text}" for text in report["Warnings"] if text not in reviewed)
+    yield from (f"warning: {text}" for text in report["MissingHooks"])
     yield from _security_lines(report)
     for cluster in report["Clusters"]:
         name, alias = cluster["ClusterName"], cluster["ClusterAlias"]

@@ -31,6 +31,7 @@ from services.mysql.clients.exempt_accounts import ExemptAccounts, read_exempt_a
 from services.mysql.connection import Connection
 from services.mysql.dialect import dialect_for
 from services.mysql.errors import MySQLError
+from services.node.missing_hooks import missing_hooks
 from services.node.security_review import Weakness, review_security
 from services.node.startup_checks import refuse_changed_driver, refuse_unsupported
 from services.node.verdicts import survey_verdict
@@ -49,9 +50,12 @@ _READ_SECONDS = 5.0
 _NO_SEEDS = 'no servers to check: set "DiscoverySeeds": ["db1:3306"], or pass a server on the command line'
 
 
-def build_report(files: list[str] | None, servers: Sequence[str], *, is_manual: bool) -> dict[str, Any]:
+def build_report(
+    files: list[str] | None, servers: Sequence[str] | None, *, is_manual: bool
+) -> dict[str, Any]:
+    """With None for ``servers``, none is read."""
     errors, warnings, clusters = list[str](), list[str](), list[dict[str, Any]]()
-    security = list[dict[str, str]]()
+    security, hooks = list[dict[str, str]](), list[str]()
     try:
         loaded = load([Path(file) for file in files] if files else None)
         settings, warnings = loaded.settings, list(loaded.warnings)
@@ -59,17 +63,17 @@ def build_report(files: list[str] | None, servers: Sequence[str], *, is_manual: 
         refuse_changed_driver()
         seeds = [
             InstanceKey.parse(seed, settings.DefaultInstancePort)
-            for seed in (*settings.DiscoverySeeds, *servers)
+            for seed in (() if servers is None else (*settings.DiscoverySeeds, *servers))
         ]
     except (ConfigurationError, ValueError) as error:
         errors = str(error).splitlines()
     else:
-        inventory = survey_all(settings, seeds)
+        inventory, hooks = survey_all(settings, seeds), list(missing_hooks(settings))
         weaknesses = review_security(loaded, inventory.instances.values())
         warnings += (weakness.warning for weakness in weaknesses if weakness.warning)
         security = [_weakness_to_wire(weakness, settings) for weakness in weaknesses]
         clusters = list(cluster_reports(inventory, loaded, is_manual=is_manual))
-        if not clusters:
+        if not clusters and servers is not None:
             errors = ["the discovery filters exclude every seed" if seeds else _NO_SEEDS]
     problems = len(errors) + sum(len(cluster["Problems"]) for cluster in clusters)
     return {
@@ -78,6 +82,7 @@ def build_report(files: list[str] | None, servers: Sequence[str], *, is_manual: 
         "Warnings": warnings,
         "Clusters": clusters,
         "Security": security,
+        "MissingHooks": hooks,
     }
 
 

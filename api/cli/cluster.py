@@ -14,7 +14,7 @@ from pathlib import Path
 
 from services.config import ConfigurationError
 from services.host.files import is_file
-from services.model.request_errors import NodeError
+from services.model.request_errors import NOT_RELOADED, NodeError, RefusedError
 
 _CONNECT_SECONDS = 10.0
 _READY_AFTER_RESTART_SECONDS = 150.0
@@ -63,7 +63,10 @@ def _run_subcommand(arguments: argparse.Namespace) -> int:
     elif arguments.command == "down":
         asyncio.run(node.down())
     elif arguments.command == "reload":
-        keys = asyncio.run(node.reload())
+        try:
+            keys = asyncio.run(node.reload())
+        except RefusedError as error:
+            return _fail(f"{NOT_RELOADED}: {error}")
         print("configuration reloaded" + (f"; restart required for: {', '.join(keys)}" if keys else ""))
     else:
         states = asyncio.run(node.status())

@@ -13,12 +13,16 @@ from api.cli.client.endpoint import find_api
 from api.cli.client.http import Api, NoSuchRouteError, mask_credentials, parse_endpoint
 from api.cli.client.options import ClientError, Options, parse
 from api.cli.client.profile import environment_with_profile
-from services.integrations.proxies.haproxy_configuration import WRITER_PORT, AgentNode, ProxiedCluster
+from services.integrations.proxies.haproxy_configuration import (
+    PORTS_PER_CLUSTER,
+    WRITER_PORT,
+    AgentNode,
+    ProxiedCluster,
+)
 from services.integrations.proxies.login_check import why_check_fails
 from services.model.keys import InstanceKey
 from services.planning.setup.proxy_account import CHECK_USER, uses_sha2_check
 
-_PORTS_PER_CLUSTER = 10
 _PARALLEL_LOGINS = 16
 _LOOPBACK = ("127.0.0.1", "::1", "localhost")
 _Warn = Callable[[str], None]
@@ -46,10 +50,11 @@ def read_addresses(
 def _read_cluster(api: Api, hint: str, index: int) -> ProxiedCluster:
     alias, _, port = hint.rpartition("=")
     if not (alias and port.isdecimal()):
-        alias, port = hint, str(WRITER_PORT + index * _PORTS_PER_CLUSTER)
+        alias, port = hint, "0"
     reply = _get(api, f"v2/haproxy/servers?cluster={quote(alias, safe='')}")
     servers = [InstanceKey.parse(name, WRITER_PORT) for name in reply["Versions"]]
-    return ProxiedCluster(reply["Alias"], servers, int(port), uses_sha2_check(reply["Versions"].values()))
+    first = int(port) or reply.get("WriterPort") or WRITER_PORT + index * PORTS_PER_CLUSTER
+    return ProxiedCluster(reply["Alias"], servers, first, uses_sha2_check(reply["Versions"].values()))
 
 
 def _read_nodes(api: Api, options: Options, warn: _Warn) -> list[AgentNode]:

@@ -52,7 +52,7 @@ def run(words: Sequence[str]) -> int:
         api = _api_from_options(options, changes=name != "status")
         if name == "status":
             return _print_status(api, as_json="--json" in rest)
-        {"add": _add, "remove": _remove, "replace": _replace}[name](api, hosts)
+        {"add": add_member, "remove": remove_member, "replace": _replace}[name](api, hosts)
     except ClientError as error:
         print(f"orchestray: {error}", file=sys.stderr)
         return 1
@@ -96,7 +96,7 @@ def _print_status(api: Api, *, as_json: bool) -> int:
     return 0 if leader and not any(row["Problem"] for row in members) else 1
 
 
-def _add(api: Api, hosts: Sequence[str]) -> None:
+def add_member(api: Api, hosts: Sequence[str]) -> None:
     member = _get(api, f"raft-add-peer/{hosts[0]}", changes=True)
     deadline, said = time.monotonic() + _JOIN_SECONDS, ""
     while True:
@@ -116,7 +116,7 @@ def _add(api: Api, hosts: Sequence[str]) -> None:
         time.sleep(_POLL_SECONDS)
 
 
-def _remove(api: Api, hosts: Sequence[str]) -> None:
+def remove_member(api: Api, hosts: Sequence[str]) -> None:
     address = _require_member(api, hosts[0])["Address"]
     print(f"{_get(api, f'raft-remove-peer/{address}', changes=True)} was removed: stop it if it is still up")
 
@@ -131,11 +131,11 @@ def _replace(api: Api, hosts: Sequence[str]) -> None:
             f"{new} is already a member: to remove the old member, run `orchestray raft remove {hosts[0]}`"
         )
     if old["Problem"]:
-        _remove(api, hosts)
-        _add(api, [new])
+        remove_member(api, hosts)
+        add_member(api, [new])
     else:
-        _add(api, [new])
-        _remove(api, hosts)
+        add_member(api, [new])
+        remove_member(api, hosts)
 
 
 def _find_member(api: Api, name: str) -> dict[str, Any] | None:

@@ -35,6 +35,7 @@ from services.config import ConfigurationError, LoadedConfiguration, Settings, l
 from services.host.ports import NoFreePortError
 from services.host.processor_time import LoadAwareDeadline
 from services.host.signal_event import SignalEvent
+from services.model.request_errors import NOT_RELOADED
 from services.sandbox.errors import SandboxError
 from services.sandbox.kinds import DEFAULT_KIND, KINDS, find_server_binary
 
@@ -278,9 +279,11 @@ class _Supervisor:
         """Reload the configuration through Ray, because the HTTP API may require a login."""
         patience = LoadAwareDeadline(_RELOAD_SECONDS)
         code, output = head.orchestray("reload", given_up=self._stop.is_set, patience=patience)
-        self._output.say(
-            output if code == 0 else f"configuration not reloaded, nothing has changed: {output}"
-        )
+        if code and not output.startswith(NOT_RELOADED):  # the actors may still carry it out
+            output = (
+                f"the reload is unconfirmed ({output}): repeat it unless a line here lists what has changed"
+            )
+        self._output.say(output)
 
     def _shut_down(self) -> None:
         if self._head is not None and self._is_up and self._head.exit_code() is None:

@@ -136,6 +136,11 @@ def run(words: Sequence[str]) -> int:
     return 0
 
 
+def read_file(path: str) -> str:
+    """Return a file of the package, by its path in a checkout."""
+    return (_ROOT / path).read_text(encoding="utf-8")
+
+
 def _read(name: str) -> bytes:
     return (_ROOT / TEMPLATES[name].path).read_bytes()
 

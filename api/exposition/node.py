@@ -10,9 +10,9 @@ from prometheus_client.metrics_core import Metric
 from api.exposition.families import counter, gauge, gauges, histogram, summary
 from services.analysis import RecoveryKind
 from services.analysis.problems import PROBLEMS
+from services.inspection.certificates import expiry_times
 from services.model.instance import CheckOutcome
 from services.monitoring.measuring.totals import FAILED, SUCCEEDED, Totals
-from services.node.certificates import expiry_times
 from services.node.interface import Node
 from services.planning.operations.kinds import TAKEOVERS
 

@@ -11,8 +11,10 @@ from api.routes.call import BadRequestError, Call, ToCall
 from api.routes.descriptions import Bare, Parameter
 from api.routes.routing import read_router, route
 from services.analysis.families import family_of
+from services.config import settings_for
 from services.config.addresses import parse_listen_address
 from services.model.advice import Command
+from services.store.attribute_records import PROXIES
 
 reads = read_router()
 _ALL_INTERFACES = ("", "0.0.0.0", "::")  # noqa: S104
@@ -23,6 +25,10 @@ class RoutedCluster(TypedDict):
     """The cluster's alias or, if it has none, its id."""
     Versions: dict[str, str]
     """The version of each server by host:port, including old masters that have not rejoined."""
+    WriterPort: int
+    """Its ``HAProxyWriterPort``."""
+    Following: list[str]
+    """The addresses of the proxies whose checks arrive."""
 
 
 class AgentNodes(TypedDict):
@@ -45,7 +51,15 @@ async def routed_servers(call: ToCall) -> Response:
     if not (alias := cluster.id if cluster.alias in ("", cluster.name) else cluster.alias):
         raise BadRequestError(f"{cluster.name} has no alias: set one with {Command('set-cluster-alias')}")
     versions = {str(server.key): server.version for server in family.servers(call.topology)}
-    return json_reply(RoutedCluster(Alias=alias, Versions=versions))
+    proxies = (await PROXIES.read(call.node.store, cluster.id)).get(cluster.id, ())
+    return json_reply(
+        RoutedCluster(
+            Alias=alias,
+            Versions=versions,
+            WriterPort=settings_for(call.settings, cluster.name, cluster.alias).HAProxyWriterPort,
+            Following=[proxy.address for proxy in proxies if not proxy.silent_since],
+        )
+    )
 
 
 @route(reads, "v2/haproxy/nodes", reply=Bare(AgentNodes))

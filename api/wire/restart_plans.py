@@ -51,6 +51,9 @@ class RestartTurn(TypedDict):
     ServesReads: bool
     HasErrantTransactions: bool
     RunsEvents: bool
+    IsMariadb: bool
+    CommitWaitSeconds: int
+    """How long its commits have been waiting."""
     """Whether it has scheduled events that could write although it is read-only."""
 
 
@@ -136,6 +139,8 @@ def _turn_to_wire(turn: Turn, topology: Topology, readers: ReadVerdicts, hosts: 
         "ServesReads": verdict is not None and verdict.state is ReadState.SERVING,
         "HasErrantTransactions": bool(server.gtid_errant),
         "RunsEvents": server.events_may_ignore_read_only and bool(server.scheduled_events),
+        "IsMariadb": server.is_mariadb,
+        "CommitWaitSeconds": server.commit_wait.seconds if server.commit_wait else 0,
     }
 
 

@@ -126,6 +126,11 @@ _ROWS = (
         "Add it to the writer listener, and reload HAProxy.",
     ),
     (
+        _Code.STRANDED_PROXY, _STOPPED,
+        "A proxy has missed a change of master, and still routes to the old one.",
+        "Let it reach the nodes again: check the firewall, and give it a current configuration.",
+    ),
+    (
         _Code.GROUP_QUORUM_LOST, _STOPPED, "A replication group or Galera cluster has no majority.",
         "Start the other members, or force a quorum by hand.",
     ),
@@ -336,6 +341,11 @@ _ROWS = (
         _Code.UNROUTED_SUCCESSOR, _FAILOVER,
         "HAProxy's writer checks name other servers, but not a replica that could be promoted.",
         "Add it to the writer listener, and reload HAProxy.",
+    ),
+    (
+        _Code.SILENT_PROXY, _FAILOVER,
+        "A proxy has stopped asking the leader, and would miss a change of master.",
+        "Let it reach the nodes again: check the firewall, and give it a current configuration.",
     ),
     (
         _Code.FAILOVER_HELD_BACK, _FAILOVER, "If the master died, no automatic failover would start.",

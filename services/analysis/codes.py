@@ -100,6 +100,8 @@ class AnalysisCode(StrEnum):
     NO_SUCCESSOR = "NoSuccessorStructureWarning"
     FAILOVER_BLOCKS_WRITES = "FailoverWouldBlockWritesStructureWarning"
     UNROUTED_MASTER = "MasterNotRoutedStructureWarning"
+    STRANDED_PROXY = "ProxyOnOldMasterStructureWarning"
+    SILENT_PROXY = "ProxyNotFollowingStructureWarning"
     UNROUTED_SUCCESSOR = "SuccessorNotRoutedStructureWarning"
     BLOCKED_HOSTS = "BlockedHostsStructureWarning"
     RETIRED_REPLICA = "RetiredReplicaStructureWarning"

@@ -29,6 +29,10 @@ def with_memory_tables(
         loss = _current_loss(server, master) if server is not None else None
         if server is None or loss is None or not _is_explained(finding, server, loss):
             yield finding
+        elif not loss.tables:
+            cause = "they only set the password of a local account, as an upgrade of Debian's package does"
+            remedy = Prose(f"{cause}: run ", Command("gtid-errant-inject-empty", server.key))
+            yield replace(finding, remedy=remedy) if finding.code is _Code.ERRANT_GTID else finding
         elif server.key not in explained:
             explained.add(server.key)
             yield _finding_of(server, loss, master, is_deposed=finding.code is _Code.DEPOSED_MASTER)

@@ -32,7 +32,8 @@ BY_CLUSTER = frozenset(
         "FailRecoveryOnFailedPostFailoverProcesses", "TestReplicationLogins", "ReplicationCredentialsQuery",
         "ReplicationUser", "ReplicationPassword",
         "ProxySQLAdminAddress", "ProxySQLWriterHostgroup", "ProxySQLReaderHostgroup", "ProxySQLHostgroups",
-        "ProxySQLPreFailoverAction", "ProxySQLDrainMilliseconds",
+        "ProxySQLPreFailoverAction", "ProxySQLDrainMilliseconds", "RequireFollowingProxies",
+        "HAProxyWriterPort",
     }
 )  # fmt: skip
 """The keys that can be overridden per cluster."""

@@ -22,6 +22,7 @@ from services.config.kinds import (
     Choice,
     TextList,
     WholeNumber,
+    no_check,
 )
 from services.config.recovery_keys import RecoveryKeys
 from services.config.values import Secret
@@ -163,5 +164,21 @@ class ProxyKeys(KeyValueKeys):
         TextList(check_network),
         (),
         "the only addresses or networks whose agent checks are answered; empty: all",
+        own=True,
+    )
+    RequireFollowingProxies: bool = key(
+        FLAG,
+        True,
+        "refuse a takeover while clients depend on a proxy whose agent checks have stopped",
+        own=True,
+    )
+    HAProxyHosts: tuple[str, ...] = key(
+        TextList(no_check), (), "the hosts whose HAProxy `orchestray setup` configures", own=True
+    )
+    HAProxyWriterPort: int = key(
+        WholeNumber(0, 65531),
+        0,
+        "HAProxy's port for a cluster's writers, which `orchestray setup` assigns; 0: none",
+        unit="port",
         own=True,
     )

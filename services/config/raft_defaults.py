@@ -46,6 +46,8 @@ def raft_defaults(s: Settings) -> dict[str, str]:
             defaults["RaftAdvertise"] = str(me)
     if me not in members and (entry := _member_by_name(me, members) or _member_by_address(me, members)):
         defaults["RaftAdvertise"] = str(entry)
+    elif me not in members and not s.RaftAdvertise and _binds_all_interfaces(s):
+        defaults |= _member_on_this_host(me.port, members)
     if lacks_credentials(s) and s.MySQLTopologyPassword:
         defaults["RaftSecret"] = _derive_secret(s.MySQLTopologyUser, s.MySQLTopologyPassword.reveal())
     return defaults
@@ -108,6 +110,17 @@ def _member_by_address(me: InstanceKey, members: tuple[InstanceKey, ...]) -> Ins
         if key.port == me.port and addresses.get(key.hostname, set()) & addresses.get(me.hostname, set())
     ]
     return same[0] if len(same) == 1 else None
+
+
+def _member_on_this_host(port: int, members: tuple[InstanceKey, ...]) -> dict[str, str]:
+    """Find the member by this host's addresses, as its name in the DNS can differ from the host's own."""
+    from services.host.lookups import is_own_host
+
+    addresses = _resolve_hosts({key.hostname for key in members})
+    own = [
+        key for key in members if key.port == port and any(map(is_own_host, addresses.get(key.hostname, ())))
+    ]
+    return {"RaftAdvertise": str(own[0])} if len(own) == 1 else {}
 
 
 def _resolve_hosts(hosts: set[str]) -> dict[str, set[str]]:

@@ -29,6 +29,7 @@ from services.config.kinds import (
     Number,
     TextList,
     WholeNumber,
+    no_check,
 )
 from services.config.service_keys import HOST_FILTERS, ServiceKeys
 from services.config.values import FrozenMap, Secret
@@ -182,6 +183,12 @@ class TopologyKeys(ServiceKeys):
         _RESOLVE_MYSQL,
         "@@hostname",
         "variable from which a server's own name is read: `@@hostname`, `@@report_host` or `none`",
+    )
+    HostnameReplacements: FrozenMap[str] = key(
+        Map(TEXT, no_check),
+        FrozenMap(),
+        "maps the name that a server reports for itself to the one to use, as in its certificate",
+        own=True,
     )
     RejectHostnameResolvePattern: str = key(_PATTERN, "", "resolved names that match are not used")
     ExpiryHostnameResolvesMinutes: int = key(

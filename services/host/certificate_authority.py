@@ -14,7 +14,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 _VALIDITY = timedelta(days=3650)
-"""Long, because nothing renews it, and an expired certificate keeps nodes from reaching one another."""
+"""Long, because only a person renews it, and an expired certificate keeps nodes from reaching one another."""
+_CA_NAME = "orchestray CA"
 _CLOCK_SKEW = timedelta(days=1)
 _SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
@@ -25,7 +26,7 @@ class KeyPair(NamedTuple):
 
 
 def new_authority() -> KeyPair:
-    key, name = ec.generate_private_key(ec.SECP256R1()), _name(f"orchestray CA {secrets.token_hex(4)}")
+    key, name = ec.generate_private_key(ec.SECP256R1()), _name(f"{_CA_NAME} {secrets.token_hex(4)}")
     builder = (
         _builder(name, key, name, key)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
@@ -34,7 +35,7 @@ def new_authority() -> KeyPair:
     return _pair(builder.sign(key, hashes.SHA256()), key)
 
 
-def issue(authority: KeyPair, hosts: Iterable[str]) -> KeyPair:
+def issue(authority: KeyPair, hosts: Iterable[str], name: str = "orchestray node") -> KeyPair:
     """Return one certificate for all hosts, as servers and clients. Raises ValueError or TypeError."""
     issuer = x509.load_pem_x509_certificate(authority.certificate)
     signer = serialization.load_pem_private_key(authority.key, password=None)
@@ -43,13 +44,42 @@ def issue(authority: KeyPair, hosts: Iterable[str]) -> KeyPair:
     key = ec.generate_private_key(ec.SECP256R1())
     purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     builder = (
-        _builder(_name("orchestray node"), key, issuer.subject, signer)
+        _builder(_name(name), key, issuer.subject, signer)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
         .add_extension(x509.SubjectAlternativeName(map(_alternative_name, hosts)), critical=False)
     )
     return _pair(builder.sign(signer, hashes.SHA256()), key)
+
+
+def split_bundle(bundle: bytes) -> list[bytes]:
+    """Raises ValueError."""
+    return [one.public_bytes(serialization.Encoding.PEM) for one in x509.load_pem_x509_certificates(bundle)]
+
+
+def is_from_own_authority(certificate: bytes) -> bool:
+    return x509.load_pem_x509_certificate(certificate).issuer.rfc4514_string().startswith(f"CN={_CA_NAME} ")
+
+
+def expiry_of(certificate: bytes) -> float:
+    return x509.load_pem_x509_certificate(certificate).not_valid_after_utc.timestamp()
+
+
+def is_issued_for(certificate: bytes, authority: bytes, hosts: Iterable[str]) -> bool:
+    leaf, issuer = map(x509.load_pem_x509_certificate, (certificate, authority))
+    names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return leaf.issuer == issuer.subject and set(map(_alternative_name, hosts)) <= set(names)
+
+
+def new_ssh_key() -> bytes:
+    key, form = ec.generate_private_key(ec.SECP256R1()), serialization.PrivateFormat.OpenSSH
+    return key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
+
+
+def ssh_public_key(private: bytes) -> str:
+    public = serialization.load_ssh_private_key(private, None).public_key()
+    return public.public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH).decode()
 
 
 def _builder(

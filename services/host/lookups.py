@@ -12,9 +12,12 @@ import socket
 import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from ipaddress import ip_address
 from typing import Any
 
 _PENDING_MAX = 4096
+_ANY_PORT = 9
 
 
 class Lookups:
@@ -77,6 +80,20 @@ def addresses_of(host: str) -> list[str]:
         return list(dict.fromkeys(str(address[0]) for *_, address in _resolve(host)))
     except OSError, UnicodeError:
         return []
+
+
+def is_own_host(host: str) -> bool:
+    """Return whether a name or an address is this host's. The route to such an address begins there."""
+    return any(ip_address(one).is_loopback or own_address_towards(one) == one for one in addresses_of(host))
+
+
+def own_address_towards(address: str) -> str:
+    """Return this host's address on the route to another, or "". A datagram socket sends nothing for that."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with suppress(OSError, ValueError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+        probe.connect((str(ip_address(address)), _ANY_PORT))
+        return str(probe.getsockname()[0])
+    return ""
 
 
 def _resolve(host: str) -> list[Any]:

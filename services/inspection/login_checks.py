@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from heapq import nsmallest
 
+from services.inspection.certificates import expiry_warning
 from services.model.advice import Advice
 from services.model.advice_kinds import AdviceKind
 from services.model.instance import Instance
@@ -31,6 +33,7 @@ class LoginChecks:
         self._refusing: set[InstanceKey] = set()
         self._on_second: set[InstanceKey] = set()
         self._tls_failures: dict[InstanceKey, str] = {}
+        self._expiries: dict[InstanceKey, float] = {}
         self._login: Login | None = None
 
     def warnings(self, servers: Mapping[InstanceKey, Instance]) -> Iterator[str]:
@@ -49,6 +52,9 @@ class LoginChecks:
             yield fault if needed else Advice(cause, fix)
         if failures := sorted(self._tls_failures.items()):
             yield tls_failure_advice([key for key, _ in failures], failures[0][1])
+        if self._expiries:
+            key = min(self._expiries, key=self._expiries.__getitem__)
+            yield from expiry_warning(f"the certificate of {key}", self._expiries[key])
         if self._on_second:
             yield (
                 f"only the second password logs in to {name_list(sorted(self._on_second))}: finish the "
@@ -65,6 +71,7 @@ class LoginChecks:
         self._refusing &= tested.keys()
         self._on_second &= tested.keys()
         self._tls_failures = {key: why for key, why in self._tls_failures.items() if key in tested}
+        self._expiries = {key: at for key, at in self._expiries.items() if key in tested}
         due = (key for key, at in tested.items() if now - at >= _INTERVAL_SECONDS)
         chosen = nsmallest(_SERVERS_PER_ROUND, due, key=tested.__getitem__)
         tested.update(dict.fromkeys(chosen, now))
@@ -82,6 +89,7 @@ class LoginChecks:
         grants: list[Row] = []
         try:
             async with await Connection.open(key, login, timeout=_LOGIN_SECONDS) as connection:
+                self._expiries[key] = connection.certificate_expiry or math.inf
                 # MariaDB lets an expired password in.
                 await connection.query_texts("DO 1", timeout=_LOGIN_SECONDS)
                 with suppress(StatementError):

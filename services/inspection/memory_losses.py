@@ -97,12 +97,12 @@ async def _examine(symptoms: _Symptoms, login: Login) -> MemoryLoss | None:
     server, errant, error = symptoms
     found = await read_memory_tables(server.key, login)
     tables, gtids = set(), ""
-    if errant and (found.tables or not found.is_complete):
+    if errant and (found.tables or not found.is_complete or not server.is_mariadb):
         with suppress(DumpError):
             wanted = parse_gtids(errant, mariadb=server.is_mariadb)
             tables = set(await prove_emptying(server.key, login, wanted, found, timeout=_READ_SECONDS))
             gtids = errant
     failed = {table for table in (*found.tables, *tables) if f"on table {table};" in error}
-    if not (tables or failed):
+    if not (gtids or failed):
         return None
     return MemoryLoss(tuple(sorted(tables | failed)), gtids, error if failed else "")

@@ -43,7 +43,7 @@ async def proxy_steps(
 ) -> list[SetupStep]:
     """Return the steps that enable HAProxy's login check. Without it, HAProxy checks the port."""
     proxies = settings.HAProxyAgentAllowedNetworks
-    if not (settings.HAProxyAgentAddress and proxies):
+    if settings.HAProxyHosts or not (settings.HAProxyAgentAddress and proxies):  # setup's routes check ports
         return []
     read = await asyncio.gather(*(_read_rules(server, login(settings)) for server in servers))
     rules = [server for server in read if server is not None]

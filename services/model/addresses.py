@@ -69,3 +69,8 @@ def _host_entry_matches(entry: str, hostname: str, text: str) -> bool:
     if is_address(entry):
         return entry == hostname
     return bool(entry) and re.search(entry, text) is not None
+
+
+def is_plain_host(name: str) -> bool:
+    """No quoting survives ``ssh``, so a name for it has no other character, and is no option."""
+    return bool(re.fullmatch(r"[A-Za-z0-9_:][A-Za-z0-9_.:%-]*", name))

@@ -28,6 +28,7 @@ from services.model.records.cluster_record import NO_CLUSTER_RECORD, ClusterKind
 from services.model.records.departure import NO_POSITION, Departure, Position
 from services.model.records.durability_record import NO_RECORD, DurabilityRecord
 from services.model.records.exposure import Exposure
+from services.model.records.proxies import KnownProxy
 from services.model.records.replication_logins import LoginTest
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
@@ -327,6 +328,7 @@ class Instance(Value, frozen=True, kw_only=True):
     has_raised_limits: bool = False  # tagged RAISED_LIMITS
     is_retired: bool = False  # tagged RETIRED
     is_unrouted: bool = False  # HAProxy's writer checks name other servers of its cluster, but not this one
+    silent_proxies: tuple[KnownProxy, ...] = ()  # only on a master
     needs_accept_loss: bool = False  # tagged NEEDS_ACCEPT_LOSS
     unresolved_hostname: str = ""
     durability: DurabilityRecord = NO_RECORD

@@ -26,7 +26,7 @@ class MemoryLoss:
 
     tables: tuple[TableName, ...]
     gtids: str = ""
-    """Its errant transactions, if all of them only say that these tables are empty."""
+    """Its errant transactions, if all of them only empty these tables, or set a local account's password."""
     error: str = ""
     """The error of its SQL thread, if that is about the rows of one of these tables."""
 

@@ -6,6 +6,7 @@ from services.model.keys import InstanceKey
 
 MAX_HEAD_BYTES = 256 * 1024
 """The limit for the URL and headers. It is large because one URL lists all members of a pool."""
+NOT_RELOADED = "configuration not reloaded, nothing has changed"
 OWN_USER_HEADER = "x-orchestray-own-user"
 """Asks to read as a trusted user of the node's host: its tools lack a login under ``proxy`` or ``token``."""
 

@@ -14,6 +14,7 @@ from services.model.keys import NO_KEY, InstanceKey
 from services.model.records.declined_repair import DeclinedRepair
 from services.model.records.durability_record import NO_RECORD
 from services.model.records.exposure import Exposure
+from services.model.records.proxies import KnownProxy
 from services.model.records.registrations import CandidateRule, Downtime, HostnameUnresolve, Maintenance
 from services.model.records.replication_logins import LoginTest
 from services.model.server_runs import is_same_run
@@ -54,6 +55,8 @@ class CurrentRegistrations:
     declined: tuple[DeclinedRepair, ...] = ()
     unrouted: frozenset[InstanceKey] = frozenset()
     """Servers that HAProxy's writer checks do not name. Only the leader knows them."""
+    proxies: Mapping[str, tuple[KnownProxy, ...]] = field(default_factory=dict)
+    """The proxies by cluster id."""
     backends: frozenset[InstanceKey] = frozenset()
     """The server that hosts the store, if it is monitored."""
 
@@ -81,7 +84,8 @@ class CurrentRegistrations:
         inventory.retired = frozenset(tagged[RETIRED])
         exposures, declined = self._exposures_by_server(inventory), self._current_declines(inventory)
         keys = {*records, *rules, *downtimes, *maintenances, *inventory.registered, *exposures, *declined}
-        keys.update(self.backends, self.unrouted, *tagged.values())
+        silent = self._silent_proxies_by_master(inventory)
+        keys.update(self.backends, self.unrouted, silent, *tagged.values())
         if names:
             keys.update(key for key in inventory.instances if key.hostname in names)
         for key in keys & inventory.instances.keys():
@@ -100,6 +104,7 @@ class CurrentRegistrations:
                 "exposures": exposures.get(key, ()),
                 "declined_repair": declined.get(key, ""),
                 "is_unrouted": key in self.unrouted,
+                "silent_proxies": silent.get(key, ()),
                 "unresolved_hostname": names.get(key.hostname, ""),
                 "durability": records.get(key, NO_RECORD),
             }
@@ -116,6 +121,17 @@ class CurrentRegistrations:
             test = None if tree.is_fragment else self.login_tests.get(tree.id)
             if master is not None and master.login_test != test:
                 inventory.set_registered(master.key, login_test=test)
+
+    def _silent_proxies_by_master(self, inventory: Inventory) -> dict[InstanceKey, tuple[KnownProxy, ...]]:
+        silent = {
+            cluster_id: found
+            for cluster_id, proxies in self.proxies.items()
+            if (found := tuple(proxy for proxy in proxies if proxy.silent_since))
+        }
+        trees = inventory.topology(time.monotonic()).clusters if silent else ()
+        return {
+            tree.master_key: silent[tree.id] for tree in trees if tree.id in silent and not tree.is_fragment
+        }
 
     def _current_declines(self, inventory: Inventory) -> dict[InstanceKey, str]:
         known = inventory.instances

@@ -32,7 +32,7 @@ _NOT_STORED = frozenset(
         "returned_at", "blocked_hosts", "has_raised_limits", "account", "applier_lock_wait",
         "foreign_purged", "always_starts_writable", "last_check_awaits_disk",
         "cluster_record",  # stored per cluster
-        "exposures", "login_test", "declined_repair",  # stored as attributes
+        "exposures", "login_test", "declined_repair", "silent_proxies",  # stored as attributes
         "holds_backend",  # differs between nodes
     }
 )  # fmt: skip

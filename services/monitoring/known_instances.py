@@ -106,6 +106,7 @@ def _is_registered(instance: Instance) -> bool:
         or instance.exposures
         or instance.declined_repair
         or instance.is_unrouted
+        or instance.silent_proxies
         or instance.unresolved_hostname
         or instance.durability.protection is not Protection.UNRECORDED
     )

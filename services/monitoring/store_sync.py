@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 import structlog
@@ -12,6 +12,7 @@ import structlog
 from services.host.times import utc_now
 from services.model.instance import Instance
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.proxies import KnownProxy, ProxyReport
 from services.model.records.recoveries import AuditEntry, ReportEvent
 from services.model.tags import (
     EFFECTIVE_TAGS,
@@ -29,14 +30,14 @@ from services.monitoring.inventory import Inventory
 from services.monitoring.lost_server_downtimes import update_lost_downtimes
 from services.monitoring.measuring.samples import Samples
 from services.monitoring.outside_changes import OutsideChanges
-from services.store.attribute_records import DECLINED_REPAIRS, DOWNTIME_KINDS, LOGIN_TESTS
+from services.store.attribute_records import DECLINED_REPAIRS, DOWNTIME_KINDS, LOGIN_TESTS, PROXIES
 from services.store.errors import StoreError
 from services.store.exposures import read_exposures
 from services.store.store import Store
 
 _log = structlog.get_logger(__name__)
-_UNROUTED_SECONDS = 10.0
-"""How long the gateway's report of unrouted servers holds. It is repeated while there are any."""
+_PROXY_REPORT_SECONDS = 10.0
+"""How long the gateway's report about the proxies holds. It is repeated twice as often."""
 _WRITE_LAG_TOLERANCE = 20
 """The tolerated difference between the write counters of two backend servers, due to replication lag."""
 
@@ -70,7 +71,7 @@ class StoreSync:
         """A warning if the store's tables are in an unsafe location."""
         self._synchronised_from = 0.0
         self._registrations = CurrentRegistrations()
-        self._unrouted: tuple[float, frozenset[InstanceKey]] = 0.0, frozenset()
+        self._proxy_report = 0.0, ProxyReport()
         self._in_store: frozenset[InstanceKey] = frozenset()
         self._seeds: frozenset[InstanceKey] = frozenset()  # seeds that are not in the store yet
         self._writes = 0  # the store's write counter at the last read
@@ -218,6 +219,7 @@ class StoreSync:
             tagged=tagged,
             exposures=await read_exposures(store, tagged[EXPOSED_READERS]),
             login_tests=login_tests,
+            proxies=await PROXIES.read(store),
             declined=tuple(declined.values()),
             backends=store.database.watched_among(watched),
         )
@@ -263,14 +265,20 @@ class StoreSync:
         self._writes = writes
 
     def apply_registrations(self, now: str) -> None:
-        until, unrouted = self._unrouted
-        is_current = self.is_leader and time.monotonic() < until
-        replace(self._registrations, unrouted=unrouted if is_current else frozenset()).apply(
-            self._inventory, now
-        )
+        replace(self._registrations, unrouted=self.proxy_report.unrouted).apply(self._inventory, now)
 
-    def set_unrouted(self, keys: frozenset[InstanceKey]) -> None:
-        self._unrouted = time.monotonic() + _UNROUTED_SECONDS, keys
+    @property
+    def proxies(self) -> Mapping[str, tuple[KnownProxy, ...]]:
+        return self._registrations.proxies
+
+    @property
+    def proxy_report(self) -> ProxyReport:
+        until, report = self._proxy_report
+        return report if self.is_leader and time.monotonic() < until else ProxyReport()
+
+    @proxy_report.setter
+    def proxy_report(self, report: ProxyReport) -> None:
+        self._proxy_report = time.monotonic() + _PROXY_REPORT_SECONDS, report
 
     # writing
 

@@ -454,6 +454,13 @@ class Connection:
     def uses_tls(self) -> bool:
         return isinstance(self._socket(), ssl.SSLSocket)
 
+    @property
+    def certificate_expiry(self) -> float | None:
+        """The Unix time at which the server's certificate expires, if it was verified."""
+        link = self._socket()
+        certificate = link.getpeercert() if isinstance(link, ssl.SSLSocket) else None
+        return ssl.cert_time_to_seconds(str(certificate["notAfter"])) if certificate else None
+
     def require_privacy(self) -> None:
         """Call this before a password is sent or read. Raises StatementError."""
         if self.tls_failure:

@@ -7,6 +7,7 @@ answer changes, which tells HAProxy of a change at once, with fewer checks.
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -27,6 +28,8 @@ from services.integrations.proxies.haproxy import (
 from services.integrations.proxies.writer_checks import WriterChecks
 from services.model.addresses import is_allowed
 from services.model.keys import InstanceKey
+from services.model.records.proxies import ProxyReport
+from services.model.topology.tree import Cluster
 from services.model.writer_change import WriterChange
 from services.node.interface import Node
 from services.node.refused_proxies import RefusedProxies
@@ -51,6 +54,7 @@ _DRAIN_SECONDS = 2.0
 _WRITER_DRAIN_SECONDS = 0.05
 _SERVING = "up"
 _FORGET_SECONDS = 10.0
+_REPORT_SECONDS = 4.0
 _STATUS_SECONDS = 0.005
 """How long the node's status is reused. Building it costs more than an answer."""
 
@@ -93,7 +97,9 @@ class _Check(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._timer = asyncio.get_running_loop().call_later(_REQUEST_SECONDS, self._reject_unfinished)
-        if not self._agent.admit(transport.get_extra_info("peername")):
+        peer = transport.get_extra_info("peername")
+        self.address = "" if peer is None else unmapped(peer[0])
+        if not self._agent.admit(self.address):
             transport.close()
 
     def data_received(self, data: bytes) -> None:
@@ -154,7 +160,7 @@ class HAProxyAgent:
         self._warnings: set[str] = set()
         self._refused = RefusedProxies()
         self._checks = WriterChecks()
-        self._has_unrouted = False
+        self._reported = -math.inf, ProxyReport()
         self._announced = AnnouncedWriters()
         self._questions: dict[str, _Question] = {}
         self._status = -1.0, False
@@ -164,15 +170,16 @@ class HAProxyAgent:
         loop = asyncio.get_running_loop()
         return await loop.create_server(lambda: _Check(self), sock=listening, backlog=_BACKLOG)
 
-    async def report_unrouted(self, report: Callable[[frozenset[InstanceKey]], Awaitable[None]]) -> None:
-        """Report the servers that the writer checks do not name, and once that there are none any more."""
+    async def report_checks(self, send: Callable[[ProxyReport], Awaitable[None]]) -> None:
+        """Report on the writer checks. Call this every second."""
         if not self._node.status().is_leader:
             self._checks.clear()
             self._announced.clear()
-        unrouted = self._checks.unrouted(self._node.topology, time.monotonic())
-        if unrouted or self._has_unrouted:
-            await report(unrouted)
-        self._has_unrouted = bool(unrouted)
+        now, (sent_at, sent) = time.monotonic(), self._reported
+        report = self._checks.report(self._node.topology, now) if self.may_answer() else ProxyReport()
+        if report != sent or (report != ProxyReport() and now - sent_at > _REPORT_SECONDS):
+            await send(report)
+            self._reported = now, report
 
     def announce(self, change: WriterChange, sent_at: float) -> None:
         """Follow a change of writer that the Leader has sent at this monotonic time."""
@@ -192,13 +199,13 @@ class HAProxyAgent:
             elif now - question.asked_at > _FORGET_SECONDS:
                 del self._questions[request]
 
-    def admit(self, peer: tuple[str, int] | None) -> bool:
-        """Return whether to read a new connection. ``peer`` is None if the client has reset it already."""
+    def admit(self, address: str) -> bool:
+        """Return whether to read a new connection. ``address`` is empty if the client has reset it."""
         self.connections += 1
-        if peer is None:
+        if not address:
             return False
-        if not is_allowed(peer[0], self._node.settings.HAProxyAgentAllowedNetworks):
-            self.warn_once(self._refused.note(unmapped(peer[0]), time.monotonic()))
+        if not is_allowed(address, self._node.settings.HAProxyAgentAllowedNetworks):
+            self.warn_once(self._refused.note(address, time.monotonic()))
             return False
         if self.connections > self._max_connections:
             self.warn_once(
@@ -215,10 +222,10 @@ class HAProxyAgent:
 
     def serve(self, check: _Check, request: str) -> None:
         if not request.startswith(HOLD):
-            check.reply(self._answer(request, {}))
+            check.reply(self._answer(request, {}, check.address))
             return
         now = time.monotonic()
-        answer = self._answer(request, self._announced.current(self._node.topology, now))
+        answer = self._answer(request, self._announced.current(self._node.topology, now), check.address)
         question = self._questions.get(request) or _Question(answer, now, now)
         if len(self._questions) < _CONNECTIONS_MAX:
             self._questions[request] = question
@@ -237,7 +244,13 @@ class HAProxyAgent:
             self._is_only_node = len(status.raft.peers if status.raft else status.available_nodes) <= 1
         return self._status[1]
 
-    def _answer(self, request: str, writers: Mapping[str, InstanceKey]) -> str:
+    def _answer(self, request: str, writers: Mapping[str, InstanceKey], address: str = "") -> str:
+        """``address`` is that of the proxy, unless the answer is for checks that are already waiting."""
+
+        def note(cluster: Cluster, server: InstanceKey) -> None:
+            if address:
+                self._checks.note(cluster, server, address, time.monotonic())
+
         if not self.may_answer():
             return ""
         try:
@@ -248,7 +261,7 @@ class HAProxyAgent:
                 default_port=self._node.settings.DefaultInstancePort,
                 writers=writers,
                 is_only_node=self._is_only_node,
-                on_writer_check=lambda cluster_id, key: self._checks.note(cluster_id, key, time.monotonic()),
+                on_writer_check=note,
             )
         except AgentRequestError as error:
             self.warn_once(str(error))

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from services.config import Settings
+from services.inspection.certificates import expiring_certificates
 from services.model.instance import CheckOutcome
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
@@ -18,7 +19,6 @@ from services.monitoring.cluster_aliases import alias_warnings
 from services.monitoring.inventory import Inventory
 from services.monitoring.poll_pace import NOTICEABLE_SLOWDOWN
 from services.mysql.errors import CERTIFICATE_REFUSED
-from services.node.certificates import expiring_certificates
 from services.node.feature_grants import missing_feature_grants
 from services.node.security_review import access_weaknesses
 from services.policies.polling import watch_policy

@@ -206,7 +206,7 @@ def _takeover_bans(
     if errant := replica.gtid_errant or (errant if replica.using_mariadb_gtid else ""):
         inject = f"run {Command('gtid-errant-inject-empty', replica.key)}, or "
         fix = ("" if replica.is_mariadb else inject) + rebuild_advice(replica)
-        if replica.memory_loss is not None and replica.memory_loss.gtids:
+        if replica.memory_loss is not None and replica.memory_loss.gtids and replica.memory_loss.tables:
             fix = f"run {Command(RECONCILE_MEMORY_TABLES, replica.key)}"
         yield f"has errant transactions, which all replicas would receive: {errant} ({fix})"
 

@@ -56,6 +56,7 @@ def _name_policy(settings: Settings) -> NamePolicy:
     return NamePolicy(
         method=settings.HostnameResolveMethod,
         own_method=settings.MySQLHostnameResolveMethod,
+        replacements=tuple(settings.HostnameReplacements.items()),
         reject=settings.RejectHostnameResolvePattern,
         expiry_seconds=60.0 * max(1, settings.ExpiryHostnameResolvesMinutes),
     )

@@ -15,6 +15,7 @@ from services.model.raised_limits import RaisedLimit
 from services.model.records.declined_repair import DeclinedRepair
 from services.model.records.exposure import Exposure
 from services.model.records.old_formats import kind_from_reason, limits_from_tag
+from services.model.records.proxies import KnownProxy
 from services.model.records.registrations import HostAttribute
 from services.model.records.replication_logins import LoginHistory, LoginTest
 from services.model.tags import EXPOSED_READERS, RAISED_LIMITS
@@ -79,10 +80,11 @@ DECLINED_REPAIRS = AttributeRecords("declined-repair", DeclinedRepair)
 TOKEN_REVOCATIONS = AttributeRecords("tokens-revoked", int)
 """By owner, the Unix time up to which access tokens are revoked."""
 EXPOSURES = AttributeRecords(EXPOSED_READERS, Exposure)
+PROXIES = AttributeRecords("following-proxies", tuple[KnownProxy, ...])
 CLUSTER_ALIAS = "cluster-alias"
 """Its value is plain text."""
 
-_RECORDS = (LOGIN_HISTORIES, LOGIN_TESTS, DECLINED_REPAIRS, TOKEN_REVOCATIONS, EXPOSURES)
+_RECORDS = (LOGIN_HISTORIES, LOGIN_TESTS, DECLINED_REPAIRS, TOKEN_REVOCATIONS, EXPOSURES, PROXIES)
 _OWN_NAMES = frozenset(
     {CLUSTER_ALIAS, RAISED_LIMITS, DOWNTIME_KINDS.records.name, *(records.name for records in _RECORDS)}
 )

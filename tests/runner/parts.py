@@ -129,6 +129,7 @@ PARTS = {
                 "virtual_ip",
             ),
         ),
+        Part("first-month", _folders("integration/first_month")),
         Part("actors", _folders("chaos")),
         Part("chaos", _files("chaos", "chaos")),
         Part("trials", _folders("trials")),

@@ -41,7 +41,7 @@ _OF_CHECK: dict[str, _Row] = {
     "alias_warnings": ("is suggested for several clusters", ""),
     "_warn_expiring_certificates": (
         "; replace it",
-        "A [certificate](../deploy/security.md#rotate-secrets-and-certificates) expires within 14 days.",
+        "A [certificate](../deploy/security.md#rotate-secrets-and-certificates) expires within 30 days.",
     ),
     "_warn_monitored_backend": (
         "is the backend of orchestray", "[Move the store](../operate/backup.md#back-up-and-restore).",

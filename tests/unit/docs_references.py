@@ -35,7 +35,8 @@ _VERDICT_ONLY = {
     for name in (
         "ReplicaUnreachable", "ReplicaFailed", "ReplicaStopped", "ReplicaLagging", "SkippedTransaction",
         "UnverifiedTables", "ExposedReaders", "NoSuccessor", "FailoverWouldBlockWrites", "MasterNotRouted",
-        "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack", "ReplicationLogin",
+        "SuccessorNotRouted", "RetiredReplica", "FailoverHeldBack", "ReplicationLogin", "ProxyOnOldMaster",
+        "ProxyNotFollowing",
     )
 }  # fmt: skip
 _SHARED_MEANINGS = {

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Collection, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, TextIO
 from urllib.parse import quote
 
@@ -58,6 +59,8 @@ class Server:
     serves_reads: bool
     has_errant_transactions: bool
     runs_events: bool
+    is_mariadb: bool
+    commit_wait_seconds: int
 
     @classmethod
     def of(cls, turn: Any) -> Server:
@@ -94,6 +97,10 @@ class State:
         self.memory_effect: str = reply["MemoryEffect"]
         self.sees_all_tables: bool = reply["SeesAllTables"]
 
+    def keep_running(self, names: Iterable[str]) -> None:
+        self.servers |= {name: replace(self.servers[name], action="keep", refusal="") for name in names}
+        self.master = self.servers[self.master.name]
+
     def server(self, name: str) -> Server:
         if name not in self.servers:
             raise ClientError(f"{name} is no longer in the cluster")
@@ -107,7 +114,9 @@ class State:
 class ClusterApi:
     """Its methods raise ClientError."""
 
-    def __init__(self, options: Options, hint: str, since: str) -> None:
+    def __init__(self, options: Options, hint: str, since: str, only: Collection[str] | None = None) -> None:
+        """``only`` names the servers to restart, if the others are to keep running."""
+        self._only = only
         self.since, self.owner = since, options.owner or "rolling-restart"
         self._options, self._hint = options, hint
 
@@ -124,6 +133,8 @@ class ClusterApi:
             state = State(_accepted(self._api(changes=False).get(path, may_be_missing=True)))
         except NoSuchRouteError, KeyError, TypeError:
             raise ClientError("the node does not plan rolling restarts: check -U, or upgrade it") from None
+        if self._only is not None:
+            state.keep_running(state.servers.keys() - self._only)
         self._hint = state.master.name  # a cluster's name, and its default alias, change with its master
         return state
 
@@ -136,15 +147,23 @@ class ClusterApi:
     def plan_takeover(self, master: Server) -> Any:
         return self.change(f"{_TAKEOVER}/{master.path}?dry-run=true")["Details"]
 
-    def take_over(self, master: Server, successor: Server | None) -> tuple[str, str, int]:
-        """Replace the master. Return its successor, any warning, and how many clients did not follow."""
+    def take_over(self, master: Server, successor: Server | None) -> tuple[str, str, int, float]:
+        """Replace the master. Return its successor, any warning, the clients left behind, and the pause."""
         path, api = f"{_TAKEOVER}/{master.path}{f'/{successor.path}' if successor else ''}", self._api()
         reply = Follower(self._options, say).take_over(
             lambda: api.get(path, changes=True), _TAKEOVER, master.name
         )
         warning = str(_accepted(reply)["Message"]).partition("warning: ")[2]
         details = reply["Details"]
-        return key_text(details["SuccessorKey"]), warning, details.get("OldMasterClients", 0)
+        paused_ms = 0.0
+        with suppress(ClientError):
+            paused_ms = _accepted(api.get(f"v2/recoveries/{details['UID']}"))["Timeline"]["NoWritesMs"] or 0.0
+        return (
+            key_text(details["SuccessorKey"]),
+            warning,
+            details.get("OldMasterClients", 0),
+            paused_ms / 1000,
+        )
 
     def _api(self, *, changes: bool = True) -> Api:
         options = self._options

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 
 from api.cli.client.options import ClientError
 from api.cli.rolling_restart.cluster import ClusterApi, Server, State, say
-from api.cli.rolling_restart.decisions import may_hold_commits, next_command, why_unsafe
+from api.cli.rolling_restart.decisions import has_new_errant, may_hold_commits, next_command, why_unsafe
 from services.model.memory_tables import RECONCILE_MEMORY_TABLES
+from services.model.server_runs import is_same_run
 
 _ATTEMPTS = 3
+_STEADY_SECONDS = 5.0
 _SETTINGS = frozenset(
     {
         "set-read-only",
@@ -26,6 +29,8 @@ class Comeback:
         self._reconciles, self._has_reconciled = reconciles, False
         self._attempts = Counter[str]()
         self._target: list[int] | None = None
+        self._run_seen = 0, 0.0
+        self._reconciled_at: float | None = None
 
     def restore(self, state: State) -> str:
         """Run the next command that the server needs in order to replicate as before, and to catch up."""
@@ -33,6 +38,8 @@ class Comeback:
         if not server.is_reachable:
             return f"{server.name} is unreachable: {server.error}"
         if why := why_unsafe(self._before, server, reconciles=self._reconciles):
+            if has_new_errant(self._before, server) and self._reconcile_upgrade(server):
+                return f"{server.name} has errant transactions"
             raise ClientError(why)
         if may_hold_commits(self._before, server) and self._api.await_readers(server):
             raise ClientError(
@@ -53,6 +60,25 @@ class Comeback:
         if server.replication != "running" or server.is_deposed:
             return f"{server.name} does not replicate{server.error and f': {server.error}'}"
         return self._reconnect_replicas(state) or self._catch_up(server, state)
+
+    def _reconcile_upgrade(self, server: Server) -> bool:
+        """Return whether to wait, as the node has proved that a package has only changed a local account."""
+        if self._reconciled_at is None and not server.is_mariadb:
+            try:
+                self._api.change(f"{RECONCILE_MEMORY_TABLES}/{server.path}")
+            except ClientError:
+                return False
+            self._reconciled_at = time.monotonic()
+            say(f"  {server.name} has only changed a local account: the master has adopted that GTID")
+        return self._reconciled_at is not None and time.monotonic() - self._reconciled_at < _STEADY_SECONDS
+
+    def steadiness(self, state: State) -> str:
+        """Check that the server has stayed up for a while."""
+        server = state.server(self._before.name)
+        if not is_same_run(server.started_at, self._run_seen[0]):
+            self._run_seen = server.started_at, time.monotonic()
+        is_steady = time.monotonic() - self._run_seen[1] >= _STEADY_SECONDS
+        return "" if is_steady else f"{server.name} has only just started"
 
     def _run(self, command: str, server: Server) -> str:
         path = f"{command}/{server.path}"

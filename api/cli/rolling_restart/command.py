@@ -13,10 +13,9 @@ from contextlib import suppress
 
 from api.cli.client.options import ClientError
 from api.cli.rolling_restart.cluster import Server
+from services.model.addresses import is_plain_host
 
 _PLACEHOLDER = re.compile(r"(?<!\$)\{(host|port)\}")
-_PLAIN_HOST = re.compile(r"[A-Za-z0-9_:][A-Za-z0-9_.:%-]*")
-"""No quoting survives ``ssh``, so a name with any other character, or one that is an option, is refused."""
 _WATCH_SECONDS = 1.0
 _EXIT_SECONDS = 5.0
 
@@ -34,7 +33,7 @@ class RestartCommand:
         for server in (server for server in servers if server.action == "restart"):
             if server.shares_host and "port" not in used:
                 raise ClientError(f"--command needs {{port}}, because {server.host} has several servers")
-            if not _PLAIN_HOST.fullmatch(server.host):
+            if not is_plain_host(server.host):
                 raise ClientError(f"the host name {server.host!r} is not safe to put into a shell command")
 
     def text_for(self, server: Server) -> str:

@@ -31,7 +31,7 @@ def why_unsafe(before: Server, server: Server, *, reconciles: bool) -> str:
             f"{server.name} has started its event scheduler, which can write to a replica: run `SET GLOBAL "
             "event_scheduler = OFF` there now, and correct its option file"
         )
-    if _has_new_errant(before, server) and server.is_read_only and not reconciles:
+    if has_new_errant(before, server) and server.is_read_only and not reconciles:
         return f"{server.name} has logged transactions since its restart: see `orchestray show`"
     return ""
 
@@ -41,7 +41,7 @@ def may_hold_commits(before: Server, server: Server) -> bool:
     return server.is_semi_sync_source and not before.is_semi_sync_source and not server.is_read_only
 
 
-def _has_new_errant(before: Server, server: Server) -> bool:
+def has_new_errant(before: Server, server: Server) -> bool:
     return server.has_errant_transactions and not before.has_errant_transactions
 
 
@@ -49,7 +49,7 @@ def next_command(
     before: Server, server: Server, *, is_managed: bool, reconciles: bool, has_reconciled: bool
 ) -> str:
     """Return the command that brings a restarted server closer to its earlier state, or ""."""
-    is_due = reconciles and (not has_reconciled or _has_new_errant(before, server))
+    is_due = reconciles and (not has_reconciled or has_new_errant(before, server))
     return next(_commands(before, server, is_managed=is_managed, must_reconcile=is_due), "")
 
 

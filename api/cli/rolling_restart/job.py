@@ -24,6 +24,8 @@ _SETTLE_SECONDS = 10.0
 _PROXY_SECONDS = 5.0
 """HAProxy's default health check takes a restarted server back after two checks, two seconds apart."""
 _FAILOVER_SECONDS = 10.0
+_POLICY_SECONDS = 120.0
+"""The policy must first write to the store, which can be slow on a busy host."""
 
 
 class RollingRestart:
@@ -47,6 +49,7 @@ class RollingRestart:
         self.since = api.since or add_seconds(self._first.now, 1)
         self._has_master_failed = False
         self._old_master_clients = 0
+        self._takeover_seconds = 0.0
 
     def prepare(self) -> None:
         """Refuse a job that could not be completed, or else print its plan."""
@@ -67,6 +70,8 @@ class RollingRestart:
 
     def _plan_lines(self, state: State) -> Iterator[str]:
         for server in state.servers.values():
+            if server.action == "keep":
+                continue
             if server.action != "restart":
                 yield f"skip {server.name}: {server.note or f'it has started since {self.since}'}"
                 continue
@@ -96,7 +101,13 @@ class RollingRestart:
                 "note: each server lacks the MEMORY rows from before its restart; if rows are ever updated "
                 "or deleted, run TRUNCATE TABLE on the master now"
             )
+        say(f"The longest pause of writes that the job saw: {self._longest_pause()}")
         say(f"Done: the master is {self._watch.master.name}{left}")
+
+    def _longest_pause(self) -> str:
+        if (waited := self._watch.longest_wait_seconds) > self._takeover_seconds:
+            return f"{waited} s, in which commits waited"
+        return f"{self._takeover_seconds:.2f} s, for a takeover" if self._takeover_seconds else "none"
 
     def _run_steps(self) -> None:
         first = self._first
@@ -132,7 +143,7 @@ class RollingRestart:
             watch.until(lambda state: self._why_not_held(state, name), seconds=_SETTLE_SECONDS)
             self._await_readers(before)
             with watch.stopping():
-                self._await_policy(name)
+                is_last = self._await_policy(name)
                 state = watch.until(
                     lambda state: self._why_not_held(state, name) or self._why_not_now(state, name),
                     seconds=_SETTLE_SECONDS,
@@ -141,8 +152,11 @@ class RollingRestart:
                 say(f"{name}: {self._command.text_for(before)}")
                 self._command.run(before, self._timeout, watch.glance)
                 watch.until(lambda state: _why_not_restarted(state.server(name), before_command))
-            routed_at = time.monotonic() + _PROXY_SECONDS
-            watch.until(comeback.restore)
+                routed_at = time.monotonic() + _PROXY_SECONDS
+                # A package or a socket unit can restart it again, which would block commits that wait for it.
+                watch.until(
+                    lambda state: comeback.restore(state) or (comeback.steadiness(state) if is_last else "")
+                )
             grace_ends_at = time.monotonic() + _PROXY_SECONDS
             watch.until(lambda state: comeback.protection(state) if time.monotonic() < grace_ends_at else "")
         state = watch.until(lambda state: self._why_still_held(state, name) or comeback.service(state))
@@ -151,17 +165,13 @@ class RollingRestart:
         if before.serves_reads:
             time.sleep(max(0.0, routed_at - time.monotonic()))
 
-    def _await_policy(self, name: str) -> None:
-        """Wait until commits no longer depend on the server. Failing that, its stop only pauses them."""
-        deadline, why = (
-            time.monotonic() + min(_SETTLE_SECONDS, self._timeout / 2),
-            f"commits depend on {name}",
-        )
+    def _await_policy(self, name: str) -> bool:
+        """Wait until commits no longer depend on the server, and return whether they now depend on none."""
+        why = f"commits still depend on {name}, so it was not restarted: see `orchestray show`"
         state = self._watch.until(
-            lambda state: why if state.server(name).would_pause_writes and time.monotonic() < deadline else ""
+            lambda state: why if state.server(name).would_pause_writes else "", seconds=_POLICY_SECONDS
         )
-        if state.server(name).would_pause_writes:
-            say(f"  warning: {why}, and will pause for some seconds")
+        return state.is_managed and not state.master.is_semi_sync_source
 
     def _await_readers(self, server: Server) -> None:
         count = 0
@@ -204,9 +214,10 @@ class RollingRestart:
     def _take_over(self, successor: str | None) -> None:
         state = self._watch.until(self._first_obstacle, seconds=_SETTLE_SECONDS)
         old = state.master
-        new, warning, self._old_master_clients = self._api.take_over(
+        new, warning, self._old_master_clients, paused = self._api.take_over(
             old, state.server(successor) if successor else None
         )
+        self._takeover_seconds = max(self._takeover_seconds, paused)
         say(f"{new} has replaced the master {old.name}")
         if warning:
             say(f"  warning: {warning}")
@@ -229,7 +240,9 @@ class RollingRestart:
             return
         for server in state.servers.values():
             role = "master" if server is state.master else "old master" if server.is_deposed else "replica"
-            progress = {"restart": "not restarted", "skip": "skipped", "done": "restarted"}[server.action]
+            progress = {"restart": "not restarted", "skip": "skipped", "done": "restarted"}.get(
+                server.action, "kept"
+            )
             yield "; ".join(filter(None, (f"{server.name}: {role}, {progress}", server.obstacle)))
 
 

@@ -29,6 +29,8 @@ class Watch:
         self.master, self._api, self._timeout = master, api, timeout
         self.reason = f"rolling-restart {secrets.token_hex(3)}"
         """The reason of this job's downtimes, which tells them from those of a second job."""
+        self.longest_wait_seconds = 0
+        """The longest that the master's commits were seen to wait."""
         self._held: Server | None = None
         self._renewed_at = -math.inf
         self._stage = DowntimeKind.RESTART
@@ -41,6 +43,7 @@ class Watch:
         if state.master.is_down or not is_same_run(state.master.started_at, expected.started_at):
             what = "is down" if state.master.is_down else "has restarted"
             raise MasterFailedError(f"the master {expected.name} {what}")
+        self.longest_wait_seconds = max(self.longest_wait_seconds, state.master.commit_wait_seconds)
         held = state.servers.get(self._held.name) if self._held is not None else None
         # The node ends an old master's downtime just after the takeover, which can also end this job's.
         is_missing = held is not None and held.downtime_reason != self.reason

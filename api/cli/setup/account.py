@@ -72,7 +72,7 @@ class NodeAccount:
                 )
             raise SetupError(
                 f"the user {self._login.user} exists on {server.key}, but cannot log in ({error.text}). "
-                f"setup never changes a password: {fix}"
+                f"setup changes no password that it does not know: {fix}"
             ) from None
 
     def with_administrator(self, settings: Settings) -> Settings:
@@ -102,13 +102,19 @@ class NodeAccount:
         return [] if self._is_everywhere else [step]
 
     def create(self) -> None:
+        self._identify(Sql.CREATE_USER)
+
+    def change_password(self) -> None:
+        self._identify(Sql.ALTER_USER)
+
+    def _identify(self, kind: Sql) -> None:
         def identify(by: str) -> None:
-            statement = str(Sql.CREATE_USER(f"{self.name} IDENTIFIED {by}"))
+            statement = str(kind(f"{self.name} IDENTIFIED {by}"))
             self._admin.run(self._master.key, [statement], has_secret=True)
 
         if self._master.is_mariadb:  # it logs the statement as it is
             try:
-                return identify(f"BY PASSWORD '{_native_hash(self._login.password)}'")
+                return identify(f"BY PASSWORD '{native_hash(self._login.password)}'")
             except StatementError as error:
                 if error.errno != _HASHES_REFUSED:
                     raise
@@ -161,8 +167,8 @@ class ReplicationAccount:
         )
         hashes = [row["hash"] for row in rows]
         is_known = bool(rows) and all(row["plugin"] == _NATIVE for row in rows)
-        return is_known and (_native_hash(password) if password else "") not in hashes
+        return is_known and (native_hash(password) if password else "") not in hashes
 
 
-def _native_hash(password: str) -> str:
+def native_hash(password: str) -> str:
     return "*" + hashlib.sha1(hashlib.sha1(password.encode()).digest()).hexdigest().upper()  # noqa: S324

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from copy import copy
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -12,6 +13,7 @@ from api.cli.setup.options import Options
 from api.cli.setup.terminal import ask, ask_secret, has_terminal, say
 from services.config import FrozenMap, Secret, Settings
 from services.config.credentials import read_credentials
+from services.config.settings import KEYS
 from services.model.addresses import is_allowed
 from services.model.exempt_account import ExemptAccount
 from services.model.instance import CheckOutcome, Instance
@@ -19,7 +21,7 @@ from services.model.keys import InstanceKey
 from services.mysql.clients.exempt_accounts import read_exempt_accounts
 from services.mysql.connection import Connection, Row
 from services.mysql.dialect import dialect_for
-from services.mysql.errors import ConnectError, secret_statement
+from services.mysql.errors import TLS_FAILED, ConnectError, MySQLError, secret_statement
 from services.planning.setup.model import SetupError
 from services.policies.logins import login
 
@@ -27,6 +29,7 @@ LOGIN_KEYS = tuple(
     f"MySQLTopology{name}"
     for name in ("User", "Password", "SecondPassword", "CredentialsByHost", "AllowedNetworks")
 )
+TLS_KEYS = ("MySQLTopologyUseMutualTLS", "MySQLTopologySSLCAFile", "MySQLTopologySSLVerifyHostname")
 _CONNECT_SECONDS = 10.0
 _STATEMENT_SECONDS = 120.0
 _SESSION = "SET SESSION lock_wait_timeout = 5"
@@ -35,10 +38,17 @@ _NO_LOG = "SET SESSION sql_log_off = 1, long_query_time = 3600"
 
 
 class Administrator:
-    def __init__(self, options: Options, settings: Settings) -> None:
+    def __init__(self, options: Options, settings: Callable[[], Settings]) -> None:
+        """With --via, a host also gets root's scripts, so an allowed network does not confirm it."""
         self.user, self._password = _read_login(options)
-        self._settings = settings
-        self._networks = list(settings.MySQLTopologyAllowedNetworks)
+        self._settings, self._verifies = settings, True
+        self._networks = [] if options.via else list(settings().MySQLTopologyAllowedNetworks)
+
+    def without_verification(self) -> Administrator:
+        """Return this login for a typed server that has no certificate yet."""
+        other = copy(self)
+        other._verifies = False
+        return other
 
     def trust(self, addresses: Iterable[str]) -> None:
         self._networks += addresses
@@ -50,7 +60,16 @@ class Administrator:
         """Return the settings with this login. Every connection then checks its address."""
         assert self._networks  # an empty list would allow every address
         values: tuple[Any, ...] = self.user, self._password, Secret(), FrozenMap({}), tuple(self._networks)
-        return replace(settings, **dict(zip(LOGIN_KEYS, values, strict=True)))
+        own = replace(settings, **dict(zip(LOGIN_KEYS, values, strict=True)))
+        return own if self._verifies else replace(own, **{name: KEYS[name].default for name in TLS_KEYS})
+
+    def lacks_tls(self, key: InstanceKey) -> bool:
+        """Return whether the server fails the TLS that the settings require."""
+        try:
+            self.read(key, "SELECT 1")
+        except MySQLError as error:
+            return error.errno == TLS_FAILED
+        return False
 
     def read(self, key: InstanceKey, query: str) -> list[Row]:
         """Raises MySQLError."""
@@ -87,7 +106,9 @@ class Administrator:
 
     async def _connect(self, key: InstanceKey) -> Connection:
         try:
-            return await Connection.open(key, login(self.acting_in(self._settings)), timeout=_CONNECT_SECONDS)
+            return await Connection.open(
+                key, login(self.acting_in(self._settings())), timeout=_CONNECT_SECONDS
+            )
         except ConnectError as error:
             if error.outcome is CheckOutcome.DENIED:
                 raise SetupError(

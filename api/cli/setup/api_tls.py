@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from api.cli.certificates import CA, CERTIFICATE, KEY, is_host, write_certificates
+from api.cli.certificates import is_host
+from api.cli.setup.authority import CA, CERTIFICATE, KEY
 from api.cli.setup.config_file import ConfigFile
 from services.config import Settings
 from services.config.raft_rules import raft_members
-
-_ANY_PORT = 9
+from services.host.certificate_authority import is_from_own_authority
+from services.host.lookups import addresses_of, own_address_towards
 
 
 def add_tls(config: ConfigFile) -> None:
@@ -29,26 +29,34 @@ def add_tls(config: ConfigFile) -> None:
 
 
 def lacks_certificate(config: ConfigFile) -> bool:
-    settings, file = config.loaded().settings, config.path.with_name(CERTIFICATE)
-    return settings.UseSSL and Path(settings.SSLCertFile) == file and not file.exists()
+    return _names_certificate(config) and not config.path.with_name(CERTIFICATE).exists()
 
 
-def create_certificate(config: ConfigFile, neighbours: Iterable[str]) -> None:
-    """Name this host as its ``neighbours`` can reach it, and all raft members. Raises SetupError."""
-    hosts = (*_configured_hosts(config.loaded().settings), *_own_addresses(neighbours))
-    write_certificates(config.path.parent, filter(is_host, (socket.gethostname(), socket.getfqdn(), *hosts)))
+def uses_own_certificate(config: ConfigFile) -> bool:
+    """Return whether setup has made the nodes' certificate, and so renews it."""
+    return _names_certificate(config) and is_from_own_authority(
+        config.path.with_name(CERTIFICATE).read_bytes()
+    )
+
+
+def _names_certificate(config: ConfigFile) -> bool:
+    settings = config.loaded().settings
+    return settings.UseSSL and Path(settings.SSLCertFile) == config.path.with_name(CERTIFICATE)
+
+
+def required_hosts(settings: Settings) -> list[str]:
+    """Return the names by which the nodes reach each other."""
+    hosts = (host for host in _configured_hosts(settings) if host not in ("0.0.0.0", "::"))  # noqa: S104
+    return list(filter(is_host, hosts))
+
+
+def certificate_hosts(settings: Settings, neighbours: Iterable[str]) -> list[str]:
+    """Also name this host as its ``neighbours`` can reach it."""
+    own = (own_address_towards(address) for host in neighbours for address in addresses_of(host))
+    return [*filter(is_host, (socket.gethostname(), socket.getfqdn(), *own)), *required_hosts(settings)]
 
 
 def _configured_hosts(settings: Settings) -> Iterator[str]:
     yield from (settings.listen_endpoint[0], urlsplit(settings.HTTPAdvertise).hostname or "")
     if settings.RaftEnabled:
         yield from (member.hostname for member in raft_members(settings))
-
-
-def _own_addresses(neighbours: Iterable[str]) -> Iterator[str]:
-    """Connecting a datagram socket sends nothing, but selects the address that leads there."""
-    for address in neighbours:
-        family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect((address, _ANY_PORT))
-            yield probe.getsockname()[0]

@@ -44,15 +44,17 @@ class FoundCluster:
         return [row for one in self.servers for row in one.registered_replicas if row.server_id not in seen]
 
 
-def typed_servers(options: Options, settings: Settings) -> dict[InstanceKey, list[str]]:
+def typed_servers(options: Options, settings: Settings, *, may_admit: bool) -> dict[InstanceKey, list[str]]:
     """Return the servers of the command line with their addresses."""
     typed = {}
-    for text in options.hosts:
+    for text in (*options.hosts, *options.add_server):
         key = InstanceKey.parse(text, settings.DefaultInstancePort)
         typed[key] = addresses_of(key.hostname)
         if not typed[key]:
             raise SetupError(f"the name {key.hostname} does not resolve: correct it, or the DNS")
-        if not any(is_allowed(address, settings.MySQLTopologyAllowedNetworks) for address in typed[key]):
+        if not (
+            may_admit or any(is_allowed(one, settings.MySQLTopologyAllowedNetworks) for one in typed[key])
+        ):
             raise SetupError(f"{key} is outside MySQLTopologyAllowedNetworks: add its network to that key")
     return typed
 
@@ -62,7 +64,7 @@ def find_cluster(
 ) -> FoundCluster:
     for key in seeds:
         admin.read(key, "SELECT 1")  # its error says more than a poll's
-    remembered = _remembered_servers(seeds, settings)
+    remembered = remembered_servers(seeds, settings)
     for _ in range(_MAX_SURVEYS):
         inventory = survey_all(admin.acting_in(settings), [*seeds, *remembered])
         claims = {key: f"DiscoverySeeds has {key}" for key in remembered} | dict(_reported(inventory))
@@ -81,7 +83,7 @@ def find_cluster(
     raise SetupError("the servers keep reporting more hosts: name all servers on the command line")
 
 
-def _remembered_servers(typed: Sequence[InstanceKey], settings: Settings) -> list[InstanceKey]:
+def remembered_servers(typed: Sequence[InstanceKey], settings: Settings) -> list[InstanceKey]:
     """Return the seeds with the same alias. No master lists a replica that a killed run has left stopped."""
 
     def aliases(key: InstanceKey) -> set[str]:
@@ -108,7 +110,7 @@ def _confirm_hosts(
     reported: dict[InstanceKey, str], admin: Administrator, options: Options, settings: Settings
 ) -> bool:
     """Return whether there is a newly confirmed host."""
-    if reported and settings.MySQLTopologyAllowedNetworks:
+    if reported and settings.MySQLTopologyAllowedNetworks and not options.via:
         raise SetupError(
             f"{'; '.join(reported.values())}, which is outside MySQLTopologyAllowedNetworks: add its network "
             "to that key, or if it is no server, pass --not-a-server HOST"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
 from api.cli.setup.administrator import Administrator
@@ -15,24 +15,33 @@ from services.model.keys import InstanceKey
 from services.mysql.errors import MySQLError
 from services.planning.setup.configuration import keys_of
 from services.planning.setup.model import Action, Need, SetupError, SetupStep
-from services.planning.setup.statements import STARTS, Statement, inverses, still_owed
+from services.planning.setup.statements import STARTS, Sql, Statement, inverses, still_owed
 from services.planning.setup.unattended import is_change
 
 _BRIEF_SECONDS = 30.0
 
 
 class Job:
-    def __init__(self, proposal: Proposal, admin: Administrator, config: ConfigFile) -> None:
-        self._proposal, self._admin, self._config = proposal, admin, config
+    def __init__(
+        self, proposal: Proposal, admin: Administrator, config: ConfigFile, note: Callable[[str], None]
+    ) -> None:
+        self._proposal, self._admin, self._config, self._note = proposal, admin, config, note
         self._waits = Waits(admin, proposal.found.servers)
         self._brief_waits = Waits(admin, proposal.found.servers, _BRIEF_SECONDS)
         self._owed: dict[InstanceKey, list[Statement]] = {}
 
-    def run(self, installed: Collection[InstanceKey]) -> None:
+    def run(
+        self,
+        steps: Iterable[SetupStep],
+        installed: Collection[InstanceKey],
+        restart: Callable[[InstanceKey], None] | None = None,
+    ) -> None:
         """``installed`` has the servers that already have their option files."""
         try:
-            for step in self._proposal.steps[: self._proposal.count]:
-                if is_change(step, installed):
+            for step in steps:
+                if step.action is Action.RESTART and restart is not None:
+                    self._restart(step.servers[0], restart)
+                elif is_change(step, installed):
                     self._change(step)
                 else:
                     self._wait(step)
@@ -51,6 +60,14 @@ class Job:
                     caught_up.append(server)
         return caught_up
 
+    def _restart(self, key: InstanceKey, restart: Callable[[InstanceKey], None]) -> None:
+        """The next replica's turn comes only once this one has caught up."""
+        self._note(f"{key}: restart the server")
+        restart(key)
+        server = next(server for server in self._proposal.plan.servers if server.instance.key == key)
+        self._admin.run(key, [str(Sql.START(server.replica_word))])
+        self._waits.for_replication(key)
+
     def _change(self, step: SetupStep) -> None:
         if step.action is Action.CONFIGURATION:
             alias, keys = self._proposal.alias, keys_of(step)
@@ -60,10 +77,10 @@ class Job:
             else:
                 self._config.add_for_cluster(alias, keys)
             self._config.save()
-            say(f"{self._config.path}: added {', '.join(keys)}")
+            self._note(f"{self._config.path}: added {', '.join(keys)}")
             return
         (key,) = step.servers
-        say(f"{key}: {step.text}")
+        self._note(f"{key}: {step.text}")
         if step.need is Need.ACCOUNT_PASSWORD:
             self._proposal.account.create()
             for replica in self._caught_up_replicas(running=True):  # a GRANT would stop one that lacks it

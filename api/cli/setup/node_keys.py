@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from ipaddress import ip_network
@@ -16,8 +16,10 @@ from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.discovery import FoundCluster
 from api.cli.setup.options import Options
 from services.config import Settings, cluster_matches, parse_listen_address, settings_for
-from services.model.addresses import is_loopback
+from services.host.lookups import is_own_host
+from services.model.addresses import is_address, is_loopback
 from services.model.instance import Instance
+from services.model.keys import InstanceKey
 from services.planning.setup.model import SetupError
 from services.planning.setup.proxy_account import LOOPBACK_NETWORKS
 
@@ -76,11 +78,7 @@ def choose_alias(found: FoundCluster, config: ConfigFile, options: Options, runn
 
 def add_cluster(config: ConfigFile, found: FoundCluster, alias: str, options: Options) -> None:
     settings, name = config.loaded().settings, found.cluster.name
-    names = {str(key) for server in found.servers for key in (server.key, *server.also_known_as)}
-    seeds = {
-        seed if ":" in seed else f"{seed}:{settings.DefaultInstancePort}" for seed in settings.DiscoverySeeds
-    }
-    if names.isdisjoint(seeds):
+    if is_new_cluster(found, settings):
         config.add_items("DiscoverySeeds", (str(server.key) for server in found.servers))
     # The node would otherwise log in there.
     declined = (key for one in found.servers for key in one.replicas if key.hostname in options.not_a_server)
@@ -95,6 +93,22 @@ def add_cluster(config: ConfigFile, found: FoundCluster, alias: str, options: Op
         _add_agent(config, options, settings)
 
 
+def keep_typed_names(config: ConfigFile, servers: Sequence[Instance], typed: Collection[InstanceKey]) -> bool:
+    """Have the node call new servers as they were typed. Return whether that changes the configuration."""
+    reported, before = [server.reported_hostname for server in servers], config.get("HostnameReplacements")
+    for server in servers:
+        names = (key.hostname for key in typed if key in (server.key, *server.also_known_as))
+        name = next((name for name in names if not is_address(name) and not is_loopback(name)), "")
+        if name not in ("", server.reported_hostname) and reported.count(server.reported_hostname) == 1:
+            config.add_entries("HostnameReplacements", {server.reported_hostname: name})
+    return bool(config.get("HostnameReplacements") != before)
+
+
+def is_new_cluster(found: FoundCluster, settings: Settings) -> bool:
+    seeds = {InstanceKey.parse(seed, settings.DefaultInstancePort) for seed in settings.DiscoverySeeds}
+    return seeds.isdisjoint(key for server in found.servers for key in (server.key, *server.also_known_as))
+
+
 def add_names(config: ConfigFile, servers: Iterable[Instance], alias: str) -> None:
     """A cluster is named after its master, which can be any of its servers when a node first sees it."""
     config.add_entries("ClusterNameToAlias", {f"^{re.escape(str(one.key))}$": alias for one in servers})
@@ -107,22 +121,22 @@ def _add_agent(config: ConfigFile, options: Options, settings: Settings) -> None
             '"ListenAddress": ":3000" with authentication, and any HAProxyAgentAddress to ":3307" '
             "(docs/deploy/routing.md)"
         )
-    if options.proxy or (settings.RaftEnabled and not config.has("HAProxyAgentAddress")):
+    if options.proxy or (
+        settings.RaftEnabled
+        and not settings.HAProxyAgentAllowedNetworks
+        and (options.nodes or not config.has("HAProxyAgentAddress"))
+    ):
         own = () if settings.HAProxyAgentAllowedNetworks else LOOPBACK_NETWORKS
         config.add_items("HAProxyAgentAllowedNetworks", (*options.proxy, *own))
-    is_shared = settings.RaftEnabled or (options.proxy and not is_api_local(settings))
+    is_shared = settings.RaftEnabled or (
+        (options.proxy or settings.HAProxyHosts) and not is_api_local(settings)
+    )
     config.add("HAProxyAgentAddress", ":3307" if is_shared else "127.0.0.1:3307")
 
 
 def _is_own_address(network: str) -> bool:
     parsed = ip_network(network, strict=False)
-    with (
-        suppress(OSError),
-        socket.socket(socket.AF_INET6 if parsed.version == 6 else socket.AF_INET) as probe,
-    ):
-        probe.bind((str(parsed.network_address), 0))
-        return parsed.num_addresses == 1
-    return False
+    return parsed.num_addresses == 1 and is_own_host(str(parsed.network_address))
 
 
 def _alias_at_node(found: FoundCluster, settings: Settings) -> str:

@@ -1,4 +1,4 @@
-"""Keeps the option files that a person installs on the servers.
+"""Keeps the servers' option files, from which their hosts' scripts are made.
 
 A step that has been carried out vanishes from the next plan, and its lines with it. So all lines are saved
 first, in a hidden draft. The visible file only gets those whose turn has come: a master that starts read-only
@@ -8,7 +8,7 @@ before a node runs would stay so.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from api.cli.setup.files import write_file
@@ -24,11 +24,21 @@ class OptionFolder:
         self._path = path
         self.changed: set[InstanceKey] = set()
         """The servers whose visible file this run has written."""
-        self.rewritten: set[InstanceKey] = set()
-        """Those of them that had one before."""
 
     def file_of(self, key: InstanceKey) -> Path:
         return self._path / f"{re.sub(r'[^A-Za-z0-9.-]', '_', str(key))}.cnf"
+
+    def text_of(self, key: InstanceKey) -> str:
+        return option_text(values) if (values := _read(self.file_of(key))) else ""
+
+    @property
+    def has_certificates(self) -> bool:
+        return any(self._path.glob("*.pem"))
+
+    def add(self, key: InstanceKey, values: Mapping[str, str]) -> None:
+        if (merged := (old := _read(self.file_of(key))) | dict(values)) != old:
+            self._write(self.file_of(key), merged)
+            self.changed.add(key)
 
     def is_current(self, server: ServerSetup, steps: Sequence[SetupStep], count: int) -> bool:
         """Return whether the visible file has all lines of the first ``count`` steps."""
@@ -41,8 +51,6 @@ class OptionFolder:
     def publish(self, server: ServerSetup, steps: Sequence[SetupStep], count: int) -> None:
         key = server.instance.key
         if not self.is_current(server, steps, count):
-            if key not in self.changed and exists(self.file_of(key)):
-                self.rewritten.add(key)
             self._write(self.file_of(key), self._due(server, steps, count))
             self.changed.add(key)
         if count == len(steps):

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from api.cli.client.endpoint import PACKAGED_CONFIG
+from services.model.addresses import is_address, is_plain_host
 
 NO_ADMINISTRATORS = "none"
 
@@ -39,15 +40,27 @@ class Options:
     no_replica_writes: bool
     gtid_workload_tested: bool
     options_installed: bool
+    nodes: list[str]
+    proxies: list[str]
+    port: int
+    via: str
+    add_server: list[str]
+    rotate_passwords: bool
+    new_ca: bool
+    no_server_certificates: bool
+    restart_master: bool | None
+    """It is None while that is unanswered."""
+    json: bool
 
 
 def parse(words: Sequence[str]) -> Options:
     parser = argparse.ArgumentParser(
         prog="orchestray setup",
-        description="Prepare a cluster for lossless failovers, and configure this node. The master is never "
-        "restarted. Run it again to continue.",
-        epilog="Example: orchestray setup db1.example.com --alias shop. It exits with 3 if it has stopped "
-        "for a step of yours, and with 1 if it refuses or fails.",
+        description="Prepare a cluster for lossless failovers, and configure its nodes and proxies. The "
+        "master is never restarted unasked. Run it again to continue, or to change something.",
+        epilog="Example: orchestray setup db1.example.com --alias shop --nodes orc1,orc2,orc3 --proxies "
+        "app1,app2 --via 'ssh root@{host}'. It exits with 3 while steps are left for you, "
+        "and with 1 if it refuses or fails.",
     )
     add = parser.add_argument
     add("hosts", nargs="+", metavar="HOST[:PORT]", help="a server; name the others too to confirm them")
@@ -56,6 +69,15 @@ def parse(words: Sequence[str]) -> Options:
     add("--admin-file", type=Path, metavar="FILE", help="option file with an administrator's login")
     add("--account", type=_name, default="orchestray", metavar="USER", help="the node's user on the servers")
     add("--not-a-server", action="append", default=[], metavar="HOST", help="a reader that is no replica")
+    add("--nodes", type=_hosts, default=[], metavar="HOST,…", help="all hosts of the nodes, with this one")
+    add("--proxies", type=_hosts, default=[], metavar="HOST,…", help="all hosts that are to run HAProxy")
+    add(
+        "--port",
+        type=_port,
+        default=0,
+        help="the proxies' port for this cluster (default: 3306, 3316 and so on)",
+    )
+    add("--via", type=_via, default="", metavar="COMMAND", help="runs its arguments as root on {host}")
     routing = parser.add_mutually_exclusive_group().add_argument
     routing(
         "--proxy",
@@ -63,14 +85,25 @@ def parse(words: Sequence[str]) -> Options:
         default=[],
         type=_network,
         metavar="NETWORK",
-        help="address or network of an HAProxy; in a new configuration, the API gets TLS and a password",
+        help="address or network of an HAProxy that you configure; a new API gets TLS and a password",
     )
     routing("--no-haproxy", action="store_true", help="prepare nothing for HAProxy")
     add("--manual-semi-sync", action="store_true", help="as for `orchestray check`")
-    add("--options-installed", action="store_true", help="the servers have the option files of the last run")
+    add("--options-installed", action="store_true", help="the hosts have run the scripts of the last run")
     add("--dry-run", action="store_true", help="print the plan, and change nothing")
     add("--yes", action="store_true", help="accept the plan; this answers no question")
+    add("--json", action="store_true", help="print what was changed and what is left, as JSON")
+    add("--no-server-certificates", action="store_true", help="give the servers no certificates")
     close = parser.add_argument_group("for an existing installation").add_argument
+    close(
+        "--add-server",
+        action="append",
+        default=[],
+        metavar="HOST[:PORT]",
+        help="make an empty server a replica",
+    )
+    close("--rotate-passwords", action="store_true", help="replace those of the node and of replication")
+    close("--new-ca", action="store_true", help="replace the CA and all certificates")
     close("--tls", action="store_true", help="switch the API to TLS; every proxy needs a new configuration")
     close("--drop-password-table", action="store_true", help="drop meta.replication")
     close("--drop-open-account", action="store_true", help="drop haproxy@%%")
@@ -91,9 +124,34 @@ def parse(words: Sequence[str]) -> Options:
         metavar=f"USER[@HOST],…|{NO_ADMINISTRATORS}",
         help="on MariaDB, the accounts that keep the privilege to write despite read_only",
     )
+    answer(
+        "--restart-master", action="store_const", const=True, help="if it needs that, in a rolling restart"
+    )
     answer("--no-replica-writes", action="store_true", help="no application writes to a replica")
     answer("--gtid-workload-tested", action="store_true", help="no statement of the workload violates GTIDs")
-    return Options(**vars(parser.parse_intermixed_args(words)))
+    options = Options(**vars(parser.parse_intermixed_args(words)))
+    if options.no_haproxy and (options.proxies or options.port):
+        parser.error("--no-haproxy excludes --proxies and --port")
+    return options
+
+
+def _hosts(text: str) -> list[str]:
+    hosts = list(dict.fromkeys(name.strip() for name in text.split(",")))
+    if not all(is_plain_host(host) and (":" not in host or is_address(host)) for host in hosts):
+        raise argparse.ArgumentTypeError("write host names without ports, such as orc1,orc2,orc3")
+    return hosts
+
+
+def _port(text: str) -> int:
+    if not text.isdecimal() or not 0 < int(text) <= 65531:
+        raise argparse.ArgumentTypeError("write a port, such as 3316")
+    return int(text)
+
+
+def _via(text: str) -> str:
+    if text and "{host}" not in text:
+        raise argparse.ArgumentTypeError("it needs {host}, as in 'ssh root@{host}'")
+    return text
 
 
 def _name(text: str) -> str:

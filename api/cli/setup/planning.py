@@ -56,7 +56,9 @@ def propose(
     options: Options,
     *,
     has_node: bool,
+    has_scripts: bool,
 ) -> Proposal:
+    """``has_scripts`` says whether the nodes' hosts get scripts."""
     refuse_uncovered(found.master, found.servers)
     account, unanswered = NodeAccount(found, admin, config), list[str]()
     may_ask = has_terminal() and not options.dry_run
@@ -79,6 +81,7 @@ def propose(
         [*revokes.steps(options.administrators), *account.steps(), *plan.steps, *weak_spots.steps()]
     )
     steps = [*_new_password(settings, options), *without_pauses(steps, found.master, found.servers)]
+    steps = [step for step in steps if not (has_scripts and step.need is Need.REBUILD_ACCESS)]
     refuse_gtids_for_strangers(steps, [reader.server_id for reader in found.unseen])
     if (
         may_ask

@@ -73,15 +73,21 @@ class Waits:
         return ReplicaStatus.of(rows[0])
 
     def _until(self, condition: Callable[[], bool], what: str) -> None:
-        began, is_announced = time.monotonic(), False
-        while not condition():
-            waited = time.monotonic() - began
-            if waited > self._seconds:
-                raise WaitExpiredError(f"waited {self._seconds:g} s for {what}")
-            if waited > _QUIET_SECONDS and not is_announced:
-                say(f"  waiting for {what}")
-                is_announced = True
-            time.sleep(_PAUSE_SECONDS if waited < _QUIET_SECONDS else 1)
+        wait_until(condition, what, self._seconds)
+
+
+def wait_until(condition: Callable[[], bool], what: str, seconds: float, *, may_expire: bool = False) -> None:
+    began, is_announced = time.monotonic(), False
+    while not condition():
+        waited = time.monotonic() - began
+        if waited > seconds:
+            if may_expire:
+                return
+            raise WaitExpiredError(f"waited {seconds:g} s for {what}")
+        if waited > _QUIET_SECONDS and not is_announced:
+            say(f"  waiting for {what}")
+            is_announced = True
+        time.sleep(_PAUSE_SECONDS if waited < _QUIET_SECONDS else 1)
 
 
 def _raise_if_failed(key: InstanceKey, status: ReplicaStatus) -> None:

@@ -50,7 +50,8 @@ async def _prove(step: Step, env: Environment, errant: TransactionSet, found: Me
         raise StepFailedError(
             step, f"its errant transactions {gtids} were left alone, because {error}: see `orchestray show`"
         ) from None
-    await env.journal.note(f"{step.instance}: {gtids} only emptied {name_list(tables)}")
+    effect = f"emptied {name_list(tables)}" if tables else "set the password of a local account"
+    await env.journal.note(f"{step.instance}: {gtids} only {effect}")
 
 
 async def _remove_from_state(

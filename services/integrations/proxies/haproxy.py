@@ -39,7 +39,7 @@ def agent_check_response(
     default_port: int,
     writers: Mapping[str, InstanceKey] | None = None,
     is_only_node: bool = False,
-    on_writer_check: Callable[[str, InstanceKey], None] = lambda _cluster_id, _server: None,
+    on_writer_check: Callable[[Cluster, InstanceKey], None] = lambda _cluster, _server: None,
 ) -> str:
     """Return the response to an agent check. Raise AgentRequestError if the request is invalid.
 
@@ -68,7 +68,7 @@ def agent_check_response(
             return "down #hung"
         respond = _reader_response if role == "reader" else _binlog_response
         return "down #the master" if key == announced else respond(server, named, readers)
-    on_writer_check(named.id, key)
+    on_writer_check(named, key)
     if announced is None:
         return _writer_response(server, named, topology)
     return _announced_response(key, cluster, announced)

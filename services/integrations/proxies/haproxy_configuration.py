@@ -11,6 +11,7 @@ from services.integrations.proxies.login_check import check_lines
 from services.model.keys import InstanceKey
 
 WRITER_PORT = 3306
+PORTS_PER_CLUSTER = 10
 _OFFSETS = {"writer": 0, "reader": 3, "binlog": 4}
 _OWN_PORTS = (3303, 3305, 3308)
 _MAX_PORT = 65535
@@ -58,6 +59,18 @@ def fill_template(template: str, clusters: Sequence[ProxiedCluster], nodes: Sequ
         agent = re.sub(r" +option httpchk .*\n", "", agent)
     sections += [check, _with_servers(agent.replace(" port 3000", ""), lines), pause]
     return "\n\n".join(sections) + "\n"
+
+
+def routes_to_append(template: str, clusters: Sequence[ProxiedCluster], nodes: Sequence[AgentNode]) -> str:
+    """Return the filled template for the end of an existing file, which names HAProxy's user.
+
+    It sets the folder for the state itself, so that a running HAProxy needs no restart for its new unit.
+    """
+    _, *sections = _sections(fill_template(template, clusters, nodes))
+    return (
+        "\n\n".join(sections).replace(_UNPRIVILEGED, "    presetenv HAPROXY_STATE_DIR /run/haproxy-state\n")
+        + "\n"
+    )
 
 
 def without_cut_off_rule(configuration: str) -> str:

@@ -33,6 +33,8 @@ _log = structlog.get_logger(__name__)
 _RENEW_SECONDS = 0.15  # interval for reporting the deadline, which lies half a second ahead
 _FOLLOW_SECONDS = 1.0
 _ANNOUNCE_SECONDS = 2.0
+_FOUNDING_SECONDS = 5.0
+_DATA_QUERY = b"has-data"
 _PREPARE_SECONDS = 0.5
 _LAPSE_SECONDS = 1.5
 """The delay before a leader whose deadline has passed is reported as a follower. It steps down by then."""
@@ -52,10 +54,10 @@ class RaftElection:
         answer: QueryHandler = refuse_queries,
     ) -> None:
         """``applied`` receives each store part that any node changes. ``answer`` handles peer queries."""
-        self._uri, self._prepare = uri, prepare
+        self._uri, self._prepare, self._answer = uri, prepare, answer
         self._machine = StoreStateMachine(database, config.node_id, changed=applied)
         self._changed = asyncio.Event()
-        self.node = RaftNode(config, self._machine, changed=self._changed.set, answer=answer)
+        self.node = RaftNode(config, self._machine, changed=self._changed.set, answer=self._handle_query)
         self._announced_term = 0
         self._error = ""
 
@@ -105,9 +107,11 @@ class RaftElection:
 
     async def _begin_term(self, term: int) -> None:
         try:
-            beginning = await self._machine.first_command()
-            if beginning is not None:
-                await self._commit(beginning)
+            if founder := await self._better_founder():
+                await self.node.yield_to(founder)
+                return
+            for command in await self._machine.first_commands():
+                await self._commit(command, _FOUNDING_SECONDS)
             await self._commit(self._machine.term_command(term, self._uri))
         except (RaftError, StoreError) as error:
             self._error = f"this node was elected for term {term} but is not active yet: {error}"
@@ -119,10 +123,25 @@ class RaftElection:
         self._announced_term = term
         _log.info("elected", member=self.node.config.node_id, term=term)
 
-    async def _commit(self, command: bytes) -> Any:
-        outcome = await self.node.propose(
-            command, timeout_seconds=_ANNOUNCE_SECONDS + round_trips.allowance(3)
-        )
+    async def _better_founder(self) -> str:
+        """Return a member whose store would be overwritten if this one began the log with its empty store."""
+        holders = []
+
+        def note(member: str, reply: bytes) -> bool:
+            holders.extend([member] if reply else [])
+            return bool(holders)
+
+        if not (self._machine.log_id or await self._machine.has_data()):
+            await self.node.query(_DATA_QUERY, seconds=_FOUNDING_SECONDS, on_reply=note)
+        return next(iter(holders), "")
+
+    async def _handle_query(self, query: bytes) -> bytes:
+        if query == _DATA_QUERY:
+            return b"yes" if await self._machine.has_data() else b""
+        return await self._answer(query)
+
+    async def _commit(self, command: bytes, seconds: float = _ANNOUNCE_SECONDS) -> Any:
+        outcome = await self.node.propose(command, timeout_seconds=seconds + round_trips.allowance(3))
         assert isinstance(outcome, CommandResult)
         return outcome.result()
 

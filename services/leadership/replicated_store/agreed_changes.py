@@ -30,7 +30,7 @@ from services.store.tokens import TokenStore
 from services.store.witnesses import WitnessStore
 
 PARTS: dict[str, tuple[type[Any], tuple[str, ...]]] = {
-    "raft": (RaftStateStore, ("begin_log", "begin_term")),
+    "raft": (RaftStateStore, ("add_part", "begin_log", "begin_term")),
     "instances": (InstanceStore, ("add", "forget")),
     "clusters": (
         ClusterStore,

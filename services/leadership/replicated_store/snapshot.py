@@ -16,34 +16,18 @@ from sqlalchemy import Connection, Table, delete, func, insert, select
 from services.model.keys import InstanceKey
 from services.store.rows import is_server, upsert
 from services.store.schema import (
-    AUDIT_LOG,
-    BLOCKED_RECOVERIES,
-    FAILURE_DETECTIONS,
     KNOWN_INSTANCES,
     LEASE,
     METADATA,
     NODES,
     RAFT_NUMBERS,
     RAFT_STATE,
-    RECOVERIES,
-    RECOVERY_JOURNAL,
-    RECOVERY_STEPS,
+    SETTINGS,
     SHARED_SECRETS,
 )
 
 LOCAL = frozenset({KNOWN_INSTANCES.name, NODES.name, RAFT_STATE.name, SHARED_SECRETS.name})
 """Tables that are not replicated: this node's poll results and log position, and shared-store tables."""
-_HISTORY = frozenset(
-    table.name
-    for table in (
-        AUDIT_LOG,
-        BLOCKED_RECOVERIES,
-        FAILURE_DETECTIONS,
-        RECOVERIES,
-        RECOVERY_JOURNAL,
-        RECOVERY_STEPS,
-    )
-)
 NUMBERED: dict[str, Table] = {
     table.name: table
     for table in METADATA.sorted_tables
@@ -56,12 +40,17 @@ _REPLICATED = [table for table in METADATA.sorted_tables if table.name not in LO
 """The replicated tables in foreign key order, referenced tables first."""
 
 
-def dump(connection: Connection, *, history: bool = True, lease: bool = True) -> dict[str, Any]:
-    """Return the replicated state. If ``history`` is false, omit the recovery and audit history."""
+def has_data(connection: Connection) -> bool:
+    """Return whether a node has worked with this store, or has imported into it."""
+    tables = (table for table in _REPLICATED if table not in (LEASE, RAFT_NUMBERS, SETTINGS))
+    return any(connection.execute(select(table).limit(1)).first() for table in tables)
+
+
+def dump(connection: Connection, *, lease: bool = True) -> dict[str, Any]:
+    """Return the replicated state."""
     tables = {}
     for table in _REPLICATED:
-        left_out = (not history and table.name in _HISTORY) or (not lease and table is LEASE)
-        if table is not RAFT_NUMBERS and not left_out:
+        if table is not RAFT_NUMBERS and (lease or table is not LEASE):
             names = [column.name for column in table.columns]
             rows = [list(row) for row in connection.execute(select(table))]
             tables[table.name] = {"columns": names, "rows": rows}

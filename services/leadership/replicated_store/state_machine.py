@@ -68,12 +68,20 @@ class StoreStateMachine:
 
     # the first commands of a new leader
 
-    async def first_command(self) -> bytes | None:
-        """Return the command that initializes the log, or None if that is done. Raises StoreError."""
+    async def has_data(self) -> bool:
+        """Raises StoreError."""
+        return await self._raft_state.has_data()
+
+    async def first_commands(self) -> list[bytes]:
+        """Return the commands that initialize the log, unless that is done. Raises StoreError."""
         if await self._raft_state.log_id():
-            return None
-        state = await self._raft_state.initial_state()
-        return encode(OPERATIONS["founding.found"], secrets.token_hex(16), state)
+            return []
+        *parts, last = await self._raft_state.initial_state()
+        flag = {"has_parts": True} if parts else {}
+        return [
+            *(encode(OPERATIONS["raft.add_part"], number, part) for number, part in enumerate(parts)),
+            encode(OPERATIONS["founding.found"], secrets.token_hex(16), last, **flag),
+        ]
 
     def term_command(self, term: int, uri: str) -> bytes:
         return encode(OPERATIONS["founding.lead"], self._member, term, uri)

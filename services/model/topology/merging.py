@@ -44,6 +44,7 @@ _REGISTERED = (
     "declined_repair",
     "unreceived_seconds",
     "is_unrouted",
+    "silent_proxies",
     "unresolved_hostname",
     "durability",
     "cluster_record",

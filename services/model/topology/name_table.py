@@ -39,6 +39,7 @@ class NamePolicy:
     own_method: str = "none"  # none, default, hostname, @@hostname, report_host, @@report_host
     reject: str = ""  # a regular expression; resolved names that match are not used
     expiry_seconds: float = 3600.0
+    replacements: tuple[tuple[str, str], ...] = ()  # pairs of a self-reported name and the one to use
 
     @property
     def uses_dns(self) -> bool:
@@ -68,6 +69,7 @@ def self_reported_key(
         name = "" if is_loopback(key.hostname) and key.hostname != hostname_address else hostname
     else:
         name = report_host if policy.own_method in _BY_REPORT else ""
+    name = next((used for reported, used in policy.replacements if reported == name), name)
     if not name or name.lower() == key.hostname.lower() or not _can_resolve(name) or policy.rejects(name):
         return None
     return InstanceKey(name, key.port)

@@ -37,6 +37,8 @@ _EMPTYING = re.compile(
     re.DOTALL,
 )
 """The statements of MySQL and of MariaDB, with the event's optional checksum."""
+_LOCAL_ACCOUNT = re.compile(rb"ALTER USER '[^']*'@'localhost' IDENTIFIED WITH (?!.*'@').*", re.DOTALL)
+"""Debian's MySQL logs this at each upgrade. It changes no data, and means nothing on another host."""
 _COMMENTS_SINCE = ((10, 11, 17), (11, 4, 11), (11, 8, 7))
 """The first releases of MariaDB's series that add the comment."""
 
@@ -85,7 +87,8 @@ async def prove_emptying(
 ) -> tuple[TableName, ...]:
     """Return the tables that the transactions empty. Raises MySQLError, or DumpError if they do more.
 
-    A table that the account cannot see counts as a MEMORY table on the word of the server's comment.
+    A table that the account cannot see counts as a MEMORY table on the word of the server's comment. A
+    transaction may also set the password of a local account.
     """
     proof = _Proof(gtids, found)
     connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS)
@@ -99,14 +102,15 @@ async def prove_emptying(
         raise DumpError("not all of them are the emptying of a MEMORY table after a restart")
     if not proof.is_complete:
         raise DumpError("some of them are not in its binary logs")
-    return tuple(sorted(set(proof.emptied)))
+    return tuple(sorted(set(filter(None, proof.emptied))))
 
 
 class _Proof:
     """Reads a dump until each wanted transaction has proved to be one emptying, or one has not."""
 
     def __init__(self, gtids: TransactionSet, found: MemoryTables) -> None:
-        self.emptied: list[TableName] = []
+        self.emptied: list[TableName | None] = []
+        """The table of each transaction, or None for a local account."""
         self.is_refuted = False
         self._tables = found.tables if found.is_complete else None
         self._needs_comment = found.marks_emptying or not found.is_complete
@@ -129,18 +133,24 @@ class _Proof:
             data = data[struct.unpack_from("<I", data, 9)[0] :]
         if data[4] in _GTIDS:
             return
-        table = _emptied_table(data, needs_comment=self._needs_comment)
-        if table is None or (self._tables is not None and table not in self._tables):
-            self.is_refuted = True
-        else:
+        statement = _statement_of(data)
+        table = _emptied_table(statement, needs_comment=self._needs_comment)
+        is_known = table is not None and (self._tables is None or table in self._tables)
+        if is_known or _LOCAL_ACCOUNT.fullmatch(statement):
             self.emptied.append(table)
+        else:
+            self.is_refuted = True
 
 
-def _emptied_table(event: bytes, *, needs_comment: bool) -> TableName | None:
+def _statement_of(event: bytes) -> bytes:
     if event[4] != _QUERY:
-        return None
+        return b""
     schema_bytes, _, status_bytes = struct.unpack_from("<BHH", event, _HEADER_BYTES + 8)
-    match = _EMPTYING.fullmatch(event, _HEADER_BYTES + _QUERY_HEADER_BYTES + status_bytes + schema_bytes + 1)
+    return event[_HEADER_BYTES + _QUERY_HEADER_BYTES + status_bytes + schema_bytes + 1 :]
+
+
+def _emptied_table(statement: bytes, *, needs_comment: bool) -> TableName | None:
+    match = _EMPTYING.fullmatch(statement)
     if match is None:
         return None
     is_quoted = all(

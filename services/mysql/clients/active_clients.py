@@ -27,9 +27,18 @@ async def count_active_clients(key: InstanceKey, login: Login) -> int:
 
 async def list_connections(key: InstanceKey, login: Login) -> dict[int, str]:
     """Return the user of each connection of another account by its id, including idle ones."""
+    return {client.id: client.user for client in await _read_others(key, login)}
+
+
+async def client_hosts(key: InstanceKey, login: Login) -> set[str]:
+    """Return the names or addresses from which other accounts are connected."""
+    return {client.origin for client in await _read_others(key, login)}
+
+
+async def _read_others(key: InstanceKey, login: Login) -> list[Process]:
     ignored = login.account_for(key).user, CHECK_USER
     clients = (one for one in await _read_clients(key, login) if one.is_idle or not one.shows_killed)
-    return {client.id: client.user for client in clients if client.user not in ignored}
+    return [client for client in clients if client.user not in ignored]
 
 
 async def has_waiting_client(key: InstanceKey, login: Login) -> bool:

@@ -19,6 +19,7 @@ from services.model.advice_kinds import AdviceKind
 from services.model.binlog_gap import updates_variable
 from services.model.instance import Instance, ThreadState
 from services.model.keys import NO_KEY, InstanceKey
+from services.model.records.proxies import PROXY_FIX, describe_silence
 from services.model.watched_backend import backend_warning
 from services.planning.candidates import assess
 from services.planning.compatibility import ReplicationPolicy, why_cannot_follow, why_cannot_follow_successor
@@ -83,6 +84,12 @@ def plan_takeover(
 
     ``instances`` are the cluster's servers and side replicas. ``argument`` is "" or END_TRANSACTIONS.
     """
+    needed = [proxy for proxy in master.silent_proxies if proxy.is_needed and proxy.writer != designated]
+    if needed and not (policy.forced or policy.accepts_loss):
+        return Refusal.because(
+            f"{describe_silence(needed)}, so clients there would stay on the old master: fix each proxy "
+            f"({PROXY_FIX}); --force (?force=true) overrides this"
+        )
     if master.is_group_member:
         switch = plan_group_takeover(
             master,

@@ -99,7 +99,7 @@ def rebuild_script_steps(keys: Mapping[str, Any], servers: Sequence[ServerSetup]
         "rebuild script, and let the service's user log in to the servers as root (docs/operate/rebuild.md)"
     )
     lines = (
-        f"orchestray template mariadb-rebuild | install /dev/stdin {REBUILD_SCRIPT}",
+        f"orchestray template mariadb-rebuild >{REBUILD_SCRIPT} && chmod 755 {REBUILD_SCRIPT}",
         f"install -d -m 700 -o orchestray -g orchestray /var/lib/orchestray {folder}",
         f"test -e {folder}/id_ed25519 || {as_service} ssh-keygen -q -t ed25519 -N '' -f {folder}/id_ed25519",
         f"ssh-keyscan {shlex.join(hosts)} | {as_service} tee -a {folder}/known_hosts",
@@ -108,11 +108,11 @@ def rebuild_script_steps(keys: Mapping[str, Any], servers: Sequence[ServerSetup]
             for host in hosts
         ),
     )
-    yield SetupStep(Action.MANUAL, text, body=lines, need=Need.PERSON_LATER)
+    yield SetupStep(Action.MANUAL, text, body=lines, need=Need.REBUILD_ACCESS)
     names = shlex.join(str(server.instance.key) for server in servers)
     text = "test the script's access on each orchestray host; this changes nothing"
     test = f"{as_service} {REBUILD_SCRIPT} --check {names}"
-    yield SetupStep(Action.MANUAL, text, body=(test,), need=Need.PERSON_LATER)
+    yield SetupStep(Action.MANUAL, text, body=(test,), need=Need.REBUILD_ACCESS)
 
 
 def keys_of(step: SetupStep) -> dict[str, Any]:

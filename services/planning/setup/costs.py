@@ -50,3 +50,15 @@ OF_KEY = {
     "RecoveryPeriodBlockSeconds": "a failover blocks the next one for a minute, not for an hour",
 }
 REBUILD = "a returning server with errant transactions is overwritten with a copy, once they are saved"
+ROOT_ACCESS = "the nodes can log in to these hosts as root"
+SERVER_CERTIFICATES = (
+    "a client that verifies the server needs ca.pem; MariaDB needs one restart, "
+    "for which setup asks on a master"
+)
+NEW_CA = "every client that verifies a node or a server needs the new ca.pem"
+ROUTES = "a reload closes the connections through that HAProxy within 30 s"
+ROTATION = "each replica reconnects, which pauses a pair's commits for up to a second"
+MASTER_RESTART = (
+    "two takeovers, which cut the master's connections; an application that bypasses the proxies cannot "
+    "write until the second"
+)

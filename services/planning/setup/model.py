@@ -16,6 +16,13 @@ from services.planning.setup.statements import Sql, Statement
 _GTID_VARIABLES = ("gtid_mode", "enforce_gtid_consistency")
 """A server that restarted with their old values, before its option file had changed, could not replicate."""
 _RESET = "remove persisted values, which override the option file"
+LOOSE = "loose_"
+_NOT_ALWAYS_KNOWN = ("rpl_semi_sync_", "master_info_repository", "relay_log_info_repository")
+
+
+def option_lines(values: Mapping[str, str]) -> list[str]:
+    """A server aborts at an option that it lacks, as after an upgrade, or when it starts without plugins."""
+    return [f"{LOOSE * name.startswith(_NOT_ALWAYS_KNOWN)}{name} = {value}" for name, value in values.items()]
 
 
 class SetupError(Exception):
@@ -46,6 +53,7 @@ class Need(Enum):
     APPLIED_RELAY_LOG = auto()
     RELOAD = auto()  # a running node must have the keys before the next step
     RESTARTS = auto()  # it keeps commits flowing through the restarts, so the same person must run it
+    REBUILD_ACCESS = auto()  # a manual step, unless the hosts' scripts do it
     PERSON_LATER = auto()  # a manual step on which no other step depends
 
 
@@ -212,7 +220,7 @@ class ServerSetup:
 
     def options(self, text: str, values: Mapping[str, str], cost: str = "") -> list[SetupStep]:
         """Return the steps that make the server start with these values."""
-        lines = (f"{name} = {value}" for name, value in values.items())
+        lines = option_lines(values)
         return [
             SetupStep(Action.OPTIONS, text, (self.instance.key,), ("[mysqld]", *lines), cost=cost),
             *self.sql(_RESET, self.reset_persisted(values), need=Need.OPTION_FILE),

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from services.planning.setup.model import Action, ServerSetup, SetupStep
+from services.planning.setup.model import LOOSE, Action, ServerSetup, SetupStep, option_lines
 
-_NAME = "zz-orchestray.cnf"
 _DEFAULTS = {"init_rpl_role": "MASTER"}
 
 
@@ -30,7 +29,7 @@ def option_values(steps: Iterable[SetupStep], server: ServerSetup, *, is_new: bo
 
 def parse_options(lines: Iterable[str]) -> dict[str, str]:
     pairs = (line.partition("=") for line in lines if "=" in line and not line.lstrip().startswith("#"))
-    return {name.strip(): value.strip() for name, _, value in pairs}
+    return {name.strip().removeprefix(LOOSE): value.strip() for name, _, value in pairs}
 
 
 def option_text(values: Mapping[str, str]) -> str:
@@ -40,12 +39,4 @@ def option_text(values: Mapping[str, str]) -> str:
 def _lines(values: Mapping[str, str]) -> Iterator[str]:
     yield "# Written by `orchestray setup`. The server must read it after its other option files."
     yield "[mysqld]"
-    yield from (f"{name} = {value}" for name, value in values.items())
-
-
-def place_of(server: ServerSetup) -> str:
-    """Return the file's path on a server from a distribution's package, or "" if that is unknown."""
-    socket, is_mariadb = server.variables.get("socket", ""), server.instance.is_mariadb
-    if socket.endswith("/run/mysqld/mysqld.sock"):  # Debian and Ubuntu
-        return f"/etc/mysql/{'mariadb' if is_mariadb else 'mysql'}.conf.d/{_NAME}"
-    return f"/etc/my.cnf.d/{_NAME}" if is_mariadb and socket == "/var/lib/mysql/mysql.sock" else ""
+    yield from option_lines(values)

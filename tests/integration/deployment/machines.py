@@ -25,8 +25,8 @@ INSTALL, CONFIGURATION, WRITE_SECRETS, START = documented_blocks("deploy/install
 class Machine:
     """A container whose first process is systemd. It may mount, and manage its own control groups."""
 
-    def __init__(self, image="installed", *options):
-        self.name = secrets.token_hex(4)
+    def __init__(self, image="installed", *options, name=""):
+        self.name = name or secrets.token_hex(4)
         boot = "findmnt -lRno TARGET /sys/fs/cgroup | xargs -n1 mount -o remount,bind,rw && exec /sbin/init"
         options += (
             "--workdir=/src",

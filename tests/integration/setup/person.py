@@ -5,12 +5,10 @@ import os
 import pty
 import re
 import select
-import shlex
 import signal
 import subprocess
 import time
 from collections import Counter
-from pathlib import Path
 
 from services.config import load
 from services.config.environment_file import read_environment
@@ -90,30 +88,35 @@ class Person:
         return [ADMIN_PASSWORD, self.topology.accounts.replication.password, *saved]
 
     def complete(self, *flags, run=None):
-        """Follow the printed steps, except those for the node's host, until no further run is named."""
+        """Follow the printed steps until only those for the node's host are left."""
         named = []
         for _ in range(5):
             done = (run or self.run)(*self.answers, *flags, *named)
             assert done.returncode in (0, 3), done.stdout + done.stderr
-            if (named := self.follow(done.stdout)) is None:
+            is_confirmed, named = bool(named), self.follow(done.stdout)
+            if is_confirmed and "Stopped" not in done.stdout and "each database host" not in done.stdout:
                 return done
         raise AssertionError(f"setup keeps naming steps:\n{self.printed[-1]}")
 
     def follow(self, output):
-        """Return the new flags of the next run, or None if there is none."""
-        servers, flags = {str(server.key): server for server in self.topology.servers}, None
+        """Return the flag for the next run. The servers have no hosts of their own, so no script is run."""
+        servers = {str(server.key): server for server in self.topology.servers}
+        for server in servers.values():
+            if (
+                file := self.config.with_name("servers") / f"{str(server.key).replace(':', '_')}.cnf"
+            ).exists():
+                add_options(server, file.read_text().splitlines()[1:])
         for names, text, block in STEP.findall(
             re.split("Stopped, because|Left for you|$", output.partition("Still open")[0], maxsplit=1)[1]
         ):
-            lines = [line.strip() for line in block.splitlines()]
-            if text.startswith("install the option files"):
-                for file, key in re.findall(r"append (\S+) to the last option file that (\S+) reads", block):
-                    add_options(servers[key], Path(file).read_text().splitlines()[1:])
-            elif lines and lines[0].startswith("orchestray setup"):
-                flags = [word for word in shlex.split(lines[0]) if word == "--options-installed"]
             for name in filter(None, names.split(", ")):
-                execute_step(servers[name], text, lines, self.client)
-        return flags
+                execute_step(servers[name], text, [line.strip() for line in block.splitlines()], self.client)
+        return ["--options-installed"]
+
+    def finishes(self, *flags):
+        """Return whether a run has carried out all its steps. Those for the hosts may be left."""
+        done = self.run(*flags)
+        return done.returncode in (0, 3) and "Stopped" not in done.stdout
 
     def write_configuration(self, **keys):
         self.config.parent.mkdir(exist_ok=True)

@@ -91,7 +91,7 @@ def test_an_installation_with_a_password_table_and_an_open_account_is_closed_on_
 
     done = person.run(*person.answers, *flags)
 
-    assert done.returncode == 0 and "every proxy" in done.stdout and "Still open" not in done.stdout
+    assert done.returncode == 3 and "every proxy" in done.stdout and "Still open" not in done.stdout
     assert not has_table(master) and check_hosts(master) == {"192.0.2.7"} and person.settings()["UseSSL"]
     assert person.config.with_name("node.pem").exists()
     assert "Nothing had to be changed" in person.run(*person.answers, *flags).stdout
@@ -120,7 +120,7 @@ def test_a_proxy_on_the_nodes_host_gets_an_account_without_opening_the_node(pers
 
     done = person.run(*person.answers, "--proxy", "127.0.0.5", "--drop-open-account")
 
-    assert done.returncode == 0 and "template haproxy --cluster main" in done.stdout
+    assert done.returncode == 3 and "template haproxy --cluster main" in done.stdout
     assert check_hosts(person.topology.master) == {"127.0.0.5"}
     settings = person.settings()
     assert (settings["ListenAddress"], settings["HAProxyAgentAddress"]) == (

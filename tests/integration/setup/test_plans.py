@@ -20,7 +20,8 @@ def assert_complete(person, *flags):
     checked = person.check(*flags)
     assert checked.returncode == 0 and "plan:" not in checked.stdout, checked.stdout
     before = person.state()
-    assert person.run(*flags).stdout.startswith("Nothing had to be changed."), person.printed[-1]
+    answer = "--administrators", "orchestray"
+    assert person.run(*answer, *flags).stdout.startswith("Nothing had to be changed."), person.printed[-1]
     assert person.state() == before
     rows = person.client.acknowledged[person.topology.master.port][:]
     assert rows == list(range(1, len(rows) + 1)), "a write failed"

@@ -95,5 +95,5 @@ def test_a_password_file_corrects_the_stored_replication_password(tmp_path):
         person.complete()
         secrets, password = person.config.with_name("secrets.env"), topology.accounts.replication.password
         secrets.write_text(secrets.read_text().replace(password, "mistyped"))
-        assert person.run(*person.answers).returncode == 0
+        assert person.finishes(*person.answers)
         assert person.replication_password() == password and "mistyped" not in secrets.read_text()

@@ -119,7 +119,7 @@ def test_an_existing_account_keeps_its_password(server_binary, tmp_path):
     with person_with(server_binary, tmp_path) as person:
         master, replica = person.topology.servers
         run_unlogged(master, "CREATE USER node IDENTIFIED BY 'only on the \"master\"'")
-        assert_refused(person, *person.answers, saying="never changes a password.*ORCHESTRAY_PASSWORD")
+        assert_refused(person, *person.answers, saying="changes no password.*ORCHESTRAY_PASSWORD")
         person.config.parent.mkdir()
         person.config.with_name("secrets.env").write_text("ORCHESTRAY_PASSWORD='only on the \"master\"'\n")
         query = "SELECT authentication_string FROM mysql.user WHERE User = 'node'"
@@ -246,7 +246,7 @@ def test_a_replica_that_its_master_no_longer_lists_is_started_again(mariadbd, tm
         master, stopped, _ = person.topology.servers
         execute(stopped, "STOP REPLICA IO_THREAD")
         wait_until(lambda: master.execute("FLUSH LOGS") or len(master.query("SHOW SLAVE HOSTS")) == 1, 20)
-        assert person.run("--yes", "--administrators", "orchestray").returncode == 0
+        assert person.finishes("--yes", "--administrators", "orchestray")
         assert stopped.query("SHOW SLAVE STATUS")[0]["Slave_IO_Running"] == "Yes"
 
 
@@ -267,7 +267,7 @@ def test_a_declined_reader_gets_no_login_at_all(mariadbd, tmp_path):
         reader.options |= {"report-host": host, "report-port": str(port)}
         reader.restart()
         wait_until(lambda: host in str(person.topology.master.query("SHOW SLAVE HOSTS")), 20)
-        assert person.run(*person.answers, "--not-a-server", host).returncode == 0, person.printed[-1]
-        assert person.run("--administrators", "orchestray").returncode == 0, person.printed[-1]
+        assert person.finishes(*person.answers, "--not-a-server", host), person.printed[-1]
+        assert person.finishes("--administrators", "orchestray"), person.printed[-1]
         person.check()
         assert not select.select([reported], [], [], 0)[0], "that host was contacted"

@@ -92,6 +92,7 @@ NOT_ON_THE_WIRE = {
     "stored_user",
     "has_stored_password",
     "is_unrouted",
+    "silent_proxies",
     "has_booted_as_source",
     "is_unlisted_new",
     "lacks_clone_plugin",

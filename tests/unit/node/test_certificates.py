@@ -3,7 +3,7 @@ import time
 import pytest
 
 from services.config import Settings
-from services.node.certificates import expiring_certificates, expiry_times
+from services.inspection.certificates import expiring_certificates, expiry_times
 from tests.support.hosts.certificates import Authority
 
 

@@ -8,7 +8,8 @@ from services.integrations.proxies.writer_checks import WriterChecks
 from tests.unit.planning.builders import key
 
 M, A, B = map(key, "mab")
-TOPOLOGY = SimpleNamespace(clusters=[SimpleNamespace(id="c", is_fragment=False, instance_keys=(M, A, B))])
+CLUSTER = SimpleNamespace(id="c", is_fragment=False, instance_keys=(M, A, B), master_key=M)
+TOPOLOGY = SimpleNamespace(clusters=[CLUSTER])
 
 
 def run(checks, servers, times, stagger=0.0):
@@ -16,7 +17,7 @@ def run(checks, servers, times, stagger=0.0):
     found = set()
     for now in times:
         for number, server in enumerate(servers):
-            checks.note("c", server, now + number * stagger)
+            checks.note(CLUSTER, server, "10.0.0.1", now + number * stagger)
             found |= checks.unrouted(TOPOLOGY, now + number * stagger)
     return found
 
@@ -42,3 +43,26 @@ def test_slow_and_staggered_checks_and_an_outage_of_the_proxy_raise_nothing(inte
     for start in (1000, 1000 + 11 * interval + 30, 5000):
         assert not run(checks, (M, A, B), range(start, start + 10 * interval, interval), interval / 3)
     assert run(checks, (M, A), range(6000, 6000 + 6 * interval, interval), interval / 3) == {B}
+
+
+def reports(checks, times, *addresses):
+    for now in times:
+        for address in addresses:
+            checks.note(CLUSTER, M, address, now)
+        report = checks.report(TOPOLOGY, now)
+    return report
+
+
+def test_a_proxy_is_heard_until_ten_seconds_after_its_last_check():
+    checks = WriterChecks()
+    report = reports(checks, range(100, 103), "a", "b")
+    assert report.heard == {"c": {"a": M, "b": M}} and len(report.brief) == 2 and not report.is_complete
+    report = reports(checks, range(103, 113), "a")
+    assert report.heard == {"c": {"a": M, "b": M}} and report.brief == {("c", "b")} and report.is_complete
+    assert reports(checks, [113], "a").heard == {"c": {"a": M}}
+
+
+def test_an_agent_that_was_stalled_calls_no_proxy_silent():
+    checks = WriterChecks()
+    assert reports(checks, range(100, 120), "a").is_complete
+    assert not reports(checks, [140]).is_complete

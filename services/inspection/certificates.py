@@ -9,8 +9,10 @@ from pathlib import Path
 
 from services.config import Settings
 from services.host.tls_files import file_stamp
+from services.model.node_fault import Impairment
 
-_WARN_SECONDS = 14 * 86_400
+RENEWAL_SECONDS = 30 * 86_400
+"""This long before a certificate expires, `show` warns, and `setup` renews it."""
 _PREFIXES = ("", "Raft", "MySQLTopology", "MySQLOrchestrator", "Consul", "Etcd")
 _KEYS = (
     *(f"{prefix}SSL{kind}File" for prefix in _PREFIXES for kind in ("Cert", "CA")),
@@ -30,12 +32,17 @@ def expiry_times(settings: Settings) -> dict[str, float]:
 
 
 def expiring_certificates(settings: Settings) -> Iterator[str]:
-    now = time.time()
     for key, at in expiry_times(settings).items():
-        if at - now < _WARN_SECONDS:
-            when = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at))
-            verb = "expires" if at > now else "expired"
-            yield f"{key}: {getattr(settings, key)} {verb} on {when}; replace it"
+        yield from expiry_warning(f"{key}: {getattr(settings, key)}", at)
+
+
+def expiry_warning(subject: str, at: float) -> Iterator[Impairment]:
+    if (left := at - time.time()) < RENEWAL_SECONDS:
+        when = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at))
+        yield Impairment(
+            f"{subject} {'expires' if left > 0 else 'expired'} on {when}",
+            "replace it, or if `orchestray setup` has made it, run that again",
+        )
 
 
 @lru_cache(maxsize=2 * len(_KEYS))

@@ -1,0 +1,383 @@
+"""Orders the work on the hosts. Each call of `Rollout.advance` goes as far as one survey allows.
+
+The nodes come before the master's file, with which it starts read-only, and before the proxies, whose reload
+needs a leader. A new CA is trusted everywhere before it signs, and TLS is required once all servers pass.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable, Iterator, Sequence
+from enum import Enum, auto
+from pathlib import Path
+from urllib.parse import quote
+
+from api.cli.setup.administrator import Administrator
+from api.cli.setup.api_tls import certificate_hosts, required_hosts, uses_own_certificate
+from api.cli.setup.authority import Authority
+from api.cli.setup.config_file import ConfigFile
+from api.cli.setup.database_hosts import DatabaseHosts, verifies
+from api.cli.setup.discovery import FoundCluster
+from api.cli.setup.job import Job
+from api.cli.setup.new_server import NewServer
+from api.cli.setup.node_hosts import NodeHosts
+from api.cli.setup.node_keys import add_names, keep_typed_names
+from api.cli.setup.option_folder import OptionFolder
+from api.cli.setup.options import Options
+from api.cli.setup.planning import Proposal
+from api.cli.setup.proxy_hosts import ProxyHosts
+from api.cli.setup.restarts import restart_directly, restart_in_turn
+from api.cli.setup.rotation import Rotation
+from api.cli.setup.scripts import Scripts
+from api.cli.setup.site_keys import admit_servers, neighbours_of, writer_ports
+from api.cli.setup.terminal import confirm, has_terminal, say
+from api.cli.setup.waits import wait_until
+from services.config import Settings, settings_for
+from services.host.files import exists
+from services.model.keys import InstanceKey
+from services.model.plurals import name_list
+from services.planning.setup import costs
+from services.planning.setup.configuration import REBUILD_SCRIPT
+from services.planning.setup.model import Action, Need, ServerSetup, SetupError, SetupStep
+from services.planning.setup.refusals import WAIT_SECONDS
+from services.version import RELEASE
+
+_SETTLE_SECONDS = 60.0
+_CHECK_SECONDS = 300.0
+
+
+class Progress(Enum):
+    DONE = auto()
+    AGAIN = auto()  # something has changed, so the next steps need a new survey
+    STOPPED = auto()  # for a person
+
+
+class Rollout:
+    """Its methods raise SetupError, MySQLError or ClientError."""
+
+    def __init__(
+        self,
+        config: ConfigFile,
+        options: Options,
+        admin: Administrator,
+        folder: OptionFolder,
+        *,
+        accept: Callable[[], None],
+        note: Callable[[str], None],
+    ) -> None:
+        self._config, self._options, self._admin, self._folder = config, options, admin, folder
+        self._accept, self._note = accept, note
+        self.scripts = Scripts(config.path.with_name("scripts"), options, accept, note)
+        self.nodes = NodeHosts(config, self.scripts, accept, note)
+        self.databases = DatabaseHosts(config, options, admin, folder, scripts=self.scripts, nodes=self.nodes)
+        self._proxies, self._authority = (
+            ProxyHosts(config, self.scripts, self.nodes),
+            Authority(config.path.parent),
+        )
+        self.installed: set[InstanceKey] = set()
+        """The servers whose hosts are known to have their option files."""
+        self.restarts: list[ServerSetup] = []
+        """The servers that a person still has to restart, or to let setup restart."""
+        self.left: list[SetupStep] = []
+        self._needs_ca = options.new_ca or self._authority.is_due
+        self._needs_passwords = options.rotate_passwords
+
+    @property
+    def _settings(self) -> Settings:
+        return self._config.loaded().settings
+
+    def outline(self, proposal: Proposal) -> Iterator[SetupStep]:
+        """Describe the steps that follow the plan's SQL."""
+        options, servers = self._options, proposal.plan.servers
+
+        def step(text: str, cost: str = "") -> SetupStep:
+            return SetupStep(Action.MANUAL, text, cost=cost)
+
+        verb = "run" if options.via else "write"
+        if self._needs_ca:
+            yield step("create a new CA, let all nodes trust it, and replace all certificates", costs.NEW_CA)
+        if self.nodes.hosts:
+            text = "it installs these files, and starts the node, or reloads or restarts one at a time"
+            yield step(f"{verb} a script for the nodes on {', '.join(self.nodes.hosts)}: {text}")
+        hosts = ", ".join(dict.fromkeys(self.databases.host_of(server.instance) for server in servers))
+        yield step(f"{verb} a script for each of {hosts} that needs one: it installs the option file")
+        if self.nodes.hosts and proposal.found.master.is_mariadb and self._rebuilds_by_script(proposal):
+            yield step(
+                "let those scripts install mariadb-backup and an ssh key, for rebuilds", costs.ROOT_ACCESS
+            )
+        if lacking := [server.instance.key for server in servers if self.databases.lacks_certificate(server)]:
+            text = f"give {name_list(lacking)} a certificate from this CA, and then require verified TLS"
+            yield step(f"{text} (--no-server-certificates declines)", costs.SERVER_CERTIFICATES)
+        if len(options.nodes) > 1 and not self._settings.MySQLTopologyAllowedNetworks:
+            yield step("let the nodes log in only within the servers' subnets (MySQLTopologyAllowedNetworks)")
+        for server in self._new_servers(proposal):
+            yield step(
+                f"install the files of the empty server {server.key}, restart it, and copy the data to it"
+            )
+        if (port := writer_ports(self._settings).get(proposal.alias)) and self._settings.HAProxyHosts:
+            text = (
+                f"it installs HAProxy if that is missing, and adds the routes, with port {port} for writers"
+            )
+            yield step(
+                f"{verb} a script for the proxies on {', '.join(self._settings.HAProxyHosts)}: {text}",
+                costs.ROUTES,
+            )
+        if self._needs_passwords or self._rotation(proposal).is_under_way:
+            yield step("replace the passwords of the node's account and of replication", costs.ROTATION)
+        if options.restart_master and options.via:
+            yield step(
+                "if the master needs a restart, switch to a replica for that, and back", costs.MASTER_RESTART
+            )
+
+    def refuse_early(self, proposal: Proposal) -> None:
+        """Find what would stop the run halfway. Nothing is changed."""
+        if self._needs_passwords:
+            self._rotation(proposal).refuse_unsafe()
+        new = (server.server for server in self._new_servers(proposal))
+        if self._options.via:
+            hosts = [self.databases.host_of(server.instance) for server in (*proposal.plan.servers, *new)]
+            is_root = '[ "$(id -u)" = 0 ] || fail "--via must lead to root, as in: ssh {host} sudo"'
+            self.scripts.test_access((*hosts, *self._settings.HAProxyHosts), is_root)
+            self.scripts.test_access(self.nodes.hosts, f"{is_root}; check_version {RELEASE}")
+
+    def is_known(self, found: FoundCluster) -> bool:
+        """Return whether this host's node monitors the cluster."""
+        return "ClusterName" in (
+            self.nodes.read(f"cluster-info/{quote(str(found.master.key), safe='')}") or ()
+        )
+
+    def await_operations(self) -> None:
+        """A server that is being rebuilt has no channel, so it would miss a new password."""
+
+        def is_idle() -> bool:
+            return not (self.nodes.read("v2/overview") or {}).get("Standing", {}).get("RunningOperations")
+
+        wait_until(is_idle, "the running operations, which `orchestray show` lists, to end", WAIT_SECONDS)
+
+    def advance(self, proposal: Proposal, stop: Sequence[SetupStep]) -> Progress:
+        """``stop`` has the steps at which the plan's SQL has stopped, if it has."""
+        self._proposal, self._neighbours = proposal, neighbours_of(proposal.found, self._settings)
+        self.restarts, self.left = [], []
+        if stop:
+            return self._at_stop(stop)
+        self._begin_changes()
+        stages = (self._start_nodes, self._prepare_databases, self._add_servers, self._route, self._rotate)
+        for stage in (*stages, self._restart, self._harden):
+            if (progress := stage()) is not Progress.DONE:
+                return progress
+        self._test_rebuilds()
+        return Progress.DONE
+
+    def _at_stop(self, stop: Sequence[SetupStep]) -> Progress:
+        proposal = self._proposal
+        if proposal.count and proposal.steps[proposal.count - 1].need is Need.RELOAD:
+            is_loaded = self._options.via and self.nodes.hosts and self._install_nodes()
+            return Progress.AGAIN if is_loaded else Progress.STOPPED
+        restarted = {step.servers[0] for step in stop if step.action is Action.RESTART}
+        if not self._install_databases(proposal.plan.servers) or not (restarted and self._options.via):
+            return Progress.STOPPED
+        servers = {server.key: server for server in proposal.found.servers if server.key in restarted}
+        commands = {key: self.databases.restart_command(server) for key, server in servers.items()}
+        job = Job(proposal, self._admin, self._config, self._note)
+        if self.is_known(proposal.found):  # its policy would undo the plan's steps
+            job.run([step for step in stop if step.need is Need.OPTION_FILE], self.installed)
+            restart_in_turn(self._config.path, proposal.found.master.key, commands, self._note)
+        else:
+            job.run(stop, self.installed, lambda key: restart_directly(key, commands[key], self._admin))
+        return Progress.AGAIN
+
+    def _begin_changes(self) -> None:
+        if self._needs_ca and not (self._authority.is_being_replaced and self._authority.can_sign):
+            self._accept()
+            self._authority.add_new()
+            self._note(f"{self._authority.file}: added a new CA")
+        if self._needs_passwords:
+            self._accept()
+            self._rotation(self._proposal).begin()
+        self._needs_ca = self._needs_passwords = False
+
+    def _start_nodes(self) -> Progress:
+        if not self.nodes.hosts:
+            is_running = self.nodes.read("v2/overview") is not None
+            replicas = self._proposal.plan.servers[0 if is_running else 1 :]
+            return Progress.DONE if self._install_databases(replicas) and is_running else Progress.STOPPED
+        is_ours, authority = uses_own_certificate(self._config), self._authority
+        if is_ours and not authority.is_current(authority.node_file, required_hosts(self._settings)):
+            if self._authority.is_being_replaced and not self._install_nodes():
+                return Progress.STOPPED
+            self._accept()
+            self._authority.renew_node(certificate_hosts(self._settings, self._neighbours))
+            self._note(f"{self._authority.node_file}: renewed")
+        return Progress.DONE if self._install_nodes() else Progress.STOPPED
+
+    def _install_nodes(self) -> bool:
+        return self.nodes.install([server.key for server in self._proposal.found.servers])
+
+    def _install_databases(self, servers: Sequence[ServerSetup]) -> bool:
+        is_done = self.databases.install(servers, self._proposal.alias, self._neighbours, self._accept)
+        self.installed = {server.instance.key for server in servers} if is_done else set()
+        return is_done
+
+    def _prepare_databases(self) -> Progress:
+        proposal, before = self._proposal, self.installed
+        if not self._install_databases(proposal.plan.servers):
+            self._route()  # it does not depend on them, which saves a round
+            return Progress.STOPPED
+        if self.installed != before and any(step.need is Need.OPTION_FILE for step in proposal.steps):
+            return Progress.AGAIN
+        for server in proposal.plan.servers:
+            if self.databases.lacks_certificate(server):
+                self._accept()
+                if self.databases.load_certificate(server):
+                    self._note(f"{server.instance.key}: serves its new certificate")
+                else:
+                    self.restarts.append(server)
+        if proposal.plan.due_restart and proposal.plan.servers[0] not in self.restarts:
+            self.restarts.append(proposal.plan.servers[0])
+        return Progress.DONE
+
+    def _new_servers(self, proposal: Proposal) -> Iterator[NewServer]:
+        members = {key for server in proposal.found.servers for key in (server.key, *server.also_known_as)}
+        for text in self._options.add_server:
+            if (key := InstanceKey.parse(text, self._settings.DefaultInstancePort)) not in members:
+                yield NewServer(key, proposal, self._admin, self._config)
+
+    def _add_servers(self) -> Progress:
+        proposal = self._proposal
+        for new in self._new_servers(proposal):
+            self._accept()
+            self._folder.add(new.key, new.options)
+            databases = self.databases.acting_as(new.admin)
+            if not databases.install([new.server], proposal.alias, self._neighbours, self._accept):
+                return Progress.STOPPED
+            if new.needs_restart() or databases.lacks_certificate(new.server):
+                if not self._options.via:
+                    self.left.append(SetupStep(Action.RESTART, "restart the empty server", (new.key,)))
+                    return Progress.STOPPED
+                restart_directly(new.key, databases.restart_command(new.server.instance), new.admin)
+                self._note(f"{new.key}: restarted")
+            keep_typed_names(self._config, [new.server.instance], [new.key])
+            add_names(self._config, [new.server.instance], proposal.alias)
+            self._config.save()
+            if not self.nodes.install([new.key, *(server.key for server in proposal.found.servers)]):
+                return Progress.STOPPED
+            new.copy(self._note)
+            self._config.add_items("DiscoverySeeds", [str(new.key)])
+            self._options.hosts.append(str(new.key))
+            return Progress.AGAIN
+        return Progress.DONE
+
+    def _route(self) -> Progress:
+        keys = [server.key for server in self._proposal.found.servers]
+        is_routed = self._proxies.install(self._proposal.alias, keys, self._neighbours)
+        return Progress.DONE if is_routed else Progress.STOPPED
+
+    def _rotation(self, proposal: Proposal) -> Rotation:
+        return Rotation(proposal, self._admin, self._config, self._note)
+
+    def _rotate(self) -> Progress:
+        if not (rotation := self._rotation(self._proposal)).is_under_way:
+            return Progress.DONE
+        self._accept()
+        if rotation.advance(self.nodes):
+            return Progress.AGAIN
+        self._leave_others(rotation.outdated(self.nodes.known_servers()), "still have the old password")
+        return Progress.DONE
+
+    def _restart(self) -> Progress:
+        master = self._proposal.found.master
+        due = [server.instance for server in self.restarts]
+        if not (self._options.via and self.nodes.hosts):
+            return Progress.DONE
+        if master in due and not self._may_restart_master():
+            due.remove(master)
+        if not due:
+            return Progress.DONE
+        self._accept()
+        self.await_verdict(self._proposal.alias)
+        commands = {server.key: self.databases.restart_command(server) for server in due}
+        restart_in_turn(self._config.path, master.key, commands, self._note)
+        return Progress.AGAIN
+
+    def _may_restart_master(self) -> bool:
+        options = self._options
+        if options.restart_master is None and has_terminal() and not options.yes:
+            port = writer_ports(self._settings).get(self._proposal.alias)
+            place = f"port {port} of {name_list(self._settings.HAProxyHosts)}" if port else "a proxy"
+            say(f"{self._proposal.found.master.key} needs one restart. Cost: {costs.MASTER_RESTART}.")
+            options.restart_master = confirm(
+                f"Once all applications connect through {place}: restart it now?"
+            )
+        return bool(options.restart_master)
+
+    def await_verdict(self, alias: str) -> None:
+        """Give the policy a moment to protect the cluster. Whatever remains is for `show` to report."""
+
+        def is_fine() -> bool:
+            clusters = (self.nodes.read("v2/overview") or {}).get("Clusters", ())
+            return any(row["ClusterAlias"] == alias and row["Severity"] == "info" for row in clusters)
+
+        wait_until(is_fine, f"the node to protect {alias}", _SETTLE_SECONDS, may_expire=True)
+
+    def _harden(self) -> Progress:
+        """These keys apply to all clusters, so all servers must pass first."""
+        config, settings, authority = self._config, self._settings, self._authority
+        if not self.nodes.hosts:
+            return Progress.DONE
+        servers = self.nodes.known_servers()
+        if len(self._options.nodes) > 1 and not settings.MySQLTopologyAllowedNetworks:
+            admit_servers(config, (key.hostname for key in servers), self._neighbours)
+        has_ours = any(map(self.databases.gets_certificate, self._proposal.plan.servers))
+        is_open = has_ours and not settings.MySQLTopologySSLCAFile and not self.restarts
+        uses_ours = is_open or settings.MySQLTopologySSLCAFile == str(authority.file)
+        failing = []
+        if uses_ours and (is_open or authority.is_being_replaced):
+            failing = [key for key in servers if not verifies(key, settings, authority.signer)]
+            self._leave_others(failing, "have no certificate from the current CA")
+        if is_open and not failing:
+            config.replace("MySQLTopologyUseMutualTLS", True)
+            config.replace("MySQLTopologySSLCAFile", str(authority.file))
+            config.replace("MySQLTopologySSLVerifyHostname", True)
+            config.remove("MySQLTopologySSLSkipVerify")
+        if is_changed := config.is_changed or (authority.is_being_replaced and not failing):
+            self._accept()
+            if config.is_changed:
+                self._note(f"{config.path}: set {', '.join(config.additions())}")
+                config.save()
+            if authority.is_being_replaced and not failing:
+                authority.drop_old()
+                self._note(f"{authority.file}: removed the old CA")
+        return Progress.AGAIN if is_changed else Progress.DONE
+
+    def _leave_others(self, servers: Sequence[InstanceKey], state: str) -> None:
+        if servers:
+            text = f"{name_list(servers)} {state}: run setup for their cluster, or start or forget them"
+            self.left.append(SetupStep(Action.MANUAL, text))
+
+    def _rebuilds_by_script(self, proposal: Proposal) -> bool:
+        hooks = settings_for(self._settings, proposal.found.cluster.name, proposal.alias).RebuildProcesses
+        return REBUILD_SCRIPT in hooks or any(
+            REBUILD_SCRIPT in line for step in proposal.steps for line in step.lines
+        )
+
+    def _test_rebuilds(self) -> None:
+        if not (
+            self.nodes.hosts and self._rebuilds_by_script(self._proposal) and exists(Path(REBUILD_SCRIPT))
+        ):
+            return
+        test = ["runuser", "-u", "orchestray", "--", REBUILD_SCRIPT, "--check"]
+        test += (str(server.key) for server in self._proposal.found.servers)
+        try:
+            done = subprocess.run(
+                test,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                timeout=_CHECK_SECONDS,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            raise SetupError(f"`{' '.join(test)}` took longer than {_CHECK_SECONDS:g} s") from None
+        if done.returncode:
+            text = f"rebuilds would fail, so correct this, and repeat the test: {done.stderr.strip()[-600:]}"
+            self.left.append(SetupStep(Action.MANUAL, text, body=(" ".join(test),)))

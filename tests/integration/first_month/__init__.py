@@ -1,0 +1,1 @@
+"""``orchestray setup`` on real servers."""
