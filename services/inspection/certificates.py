@@ -39,9 +39,9 @@ def expiring_certificates(settings: Settings) -> Iterator[str]:
 def expiry_warning(subject: str, at: float) -> Iterator[Impairment]:
     if (left := at - time.time()) < RENEWAL_SECONDS:
         when = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at))
+        verb = "expires" if left > 0 else "expired"
         yield Impairment(
-            f"{subject} {'expires' if left > 0 else 'expired'} on {when}",
-            "replace it, or if `orchestray setup` has made it, run that again",
+            f"{subject} {verb} on {when}; replace it, or if `orchestray setup` made it, run that"
         )
 
 

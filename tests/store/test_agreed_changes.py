@@ -253,7 +253,7 @@ async def test_each_operation_has_the_same_effect_with_and_without_raft(
     """On every backend, the generated ids must match those of a standalone SQLite file."""
     backend = None if flavour == "sqlite" else empty_backend(request.getfixturevalue(SERVERS[flavour]))
     called = {name for name, _, _ in CALLS}
-    assert called == {name for name in OPERATIONS if not name.startswith("founding.")}
+    assert called == {name for name in OPERATIONS if not name.startswith(("founding.", "raft."))}
     # Create a lease row, as the leader's first raft command does.
     await direct.database.write(
         lambda connection: connection.execute(

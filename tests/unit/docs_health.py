@@ -40,7 +40,7 @@ _OF_CHECK: dict[str, _Row] = {
     "missing_feature_grants": ("because a privilege is missing on", "It clears within about 20 s."),
     "alias_warnings": ("is suggested for several clusters", ""),
     "_warn_expiring_certificates": (
-        "; replace it",
+        "replace it, or if `orchestray setup`",
         "A [certificate](../deploy/security.md#rotate-secrets-and-certificates) expires within 30 days.",
     ),
     "_warn_monitored_backend": (
@@ -59,6 +59,7 @@ _OTHER_WARNINGS: tuple[_Row, ...] = (
     (" is not reached: ", _RAFT_LINK),
     ("refused a raft connection from", _RAFT_LINK),
     ("raft members have different secrets", ""),
+    ("differ from this node's", "Hooks are compared only by their number."),
     ("is new or has lost its log", "Wait, and stop no other node meanwhile."),
     ("has other RaftNodes", f"Wait if you are {_MEMBERS}. Otherwise undo the edit."),
     ("the voting raft members are", f"Wait if you are {_MEMBERS}. Otherwise undo the edit of `RaftNodes`."),

@@ -169,7 +169,7 @@ def test_the_keepalived_check_is_installed_where_selinux_lets_it_connect() -> No
     text = (ROOT / "deploy/keepalived/keepalived.conf").read_text()
     (script,) = re.findall(r'(?m)^ *script "(\S+)', text)
     assert Path(script).parent == Path("/usr/libexec/keepalived")
-    assert f"/dev/stdin {script}\n" in (ROOT / "docs/deploy/routing.md").read_text()
+    assert f"keepalived-check >{script}\n" in (ROOT / "docs/deploy/routing.md").read_text()
 
 
 @pytest.mark.parametrize("is_beside", [False, True])

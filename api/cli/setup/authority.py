@@ -39,7 +39,7 @@ class Authority:
             return split_bundle(self.file.read_bytes()) if exists(self.file) else []
         except ValueError as error:
             raise SetupError(
-                f"{self.file} has no certificate ({error}): restore it from another node"
+                f"{self.file} has no certificate ({error}): restore it, or move it and {CA_KEY} away"
             ) from None
 
     @property

@@ -157,6 +157,26 @@ def test_other_errant_transactions_are_never_reconciled(cluster, statement):
     assert "already has errant transactions" in rolling_restart(cluster, FLAG).stderr
 
 
+def test_a_rolling_restart_finishes_although_each_start_alters_the_packages_account(mysqld, tmp_path):
+    """Debian's MySQL does that from an init file at each upgrade, which is logged despite super_read_only."""
+    with self_healing_cluster(mysqld) as cluster:
+        cluster.servers[0].execute("CREATE USER maintenance@localhost IDENTIFIED BY 'one'")
+        cluster.synchronise()
+        cluster.start_node(**SETTINGS).wait_settled()
+        (file := tmp_path / "init.sql").write_text("ALTER USER maintenance@localhost IDENTIFIED BY 'two';\n")
+        for server in cluster.servers:
+            server.options["init-file"] = str(file)
+            server.write_configuration()
+        cluster.supervise()
+        assert restart_all(cluster).count("has only changed a local account") == len(cluster.servers)
+
+        replica = next(server for server in cluster.servers if server is not cluster.wait_settled())
+        replica.kill()
+        advice = f"run `orchestray -c gtid-errant-inject-empty -i {replica.key}`"
+        shown = "show", "shop", "-U", cluster.node.url
+        cluster.until(lambda: f"Debian's package does: {advice}" in orchestray(*shown).stdout, 60)
+
+
 def test_a_rolling_restart_finishes_where_the_server_does_not_mark_its_statement():
     with self_healing_cluster(mariadb_or_skip("10.5")) as cluster:
         for table in TABLES:

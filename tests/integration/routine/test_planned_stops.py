@@ -1,5 +1,6 @@
 """Planned work on a pair ends the protection before it stops the replica, so that commits do not wait."""
 
+import re
 import signal
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from tests.integration.routine.routine_jobs import SETTINGS, RunningJob, rolling_restart
 from tests.support.changes.dba_actions import run_command
 from tests.support.changes.healing import self_healing_cluster
+from tests.support.mysql.server_state import replicates_from
 
 pytestmark = pytest.mark.long
 
@@ -36,6 +38,25 @@ def test_semi_sync_is_off_before_each_stop_of_a_rolling_restart(server_binary, t
         assert "warning" not in job.output
         cluster.wait_settled()
         cluster.assert_no_data_loss()
+
+
+def test_semi_sync_stays_off_while_the_replica_restarts_again_after_the_command(mariadbd, tmp_path):
+    with self_healing_cluster(mariadbd, 1) as cluster:
+        master, replica = protected_pair(cluster), cluster.servers[1]
+        cluster.supervise()
+        with RunningJob(cluster, tmp_path, closes_gate=True) as job:
+            first = job.server_at_gate().pid
+            job.open_gate()
+            cluster.until(
+                lambda: replica.is_running and replica.pid != first and replicates_from(replica, master), 60
+            )
+            assert not cluster.writers.are_blocked_for(2) and not cluster.is_semi_sync_source(master)
+            replica.kill()
+            assert not cluster.writers.are_blocked_for(2)
+            cluster.until((tmp_path / f"reached-{master.port}").exists, 90)
+            job.open_gate()
+            assert job.process.wait(120) == 0, job.output
+        assert re.search(r"longest pause of writes that the job saw: \d\.\d+ s, for a takeover", job.output)
 
 
 def test_protection_returns_if_the_job_dies_before_the_stop(mariadbd):

@@ -26,14 +26,18 @@ _HAPROXY = ROOT / "deploy" / "haproxy"
 
 
 def test_every_deployment_file_is_listed_and_printed_unchanged(capsysbinary) -> None:
-    """The files of compose.yaml are left out, because it builds the image from a checkout."""
+    """Those of compose.yaml are left out, as it builds from a checkout, and the parts of setup's scripts."""
     assert main(["template"]) == 0
     printed = []
     for line in capsysbinary.readouterr().out.decode().splitlines():
         name, _description = line.split(maxsplit=1)
         assert main(["template", name]) == 0
         printed.append(capsysbinary.readouterr().out)
-    files = [file for file in ROOT.glob("deploy/**/*") if file.is_file() and file.parent.name != "docker"]
+    files = [
+        file
+        for file in ROOT.glob("deploy/**/*")
+        if file.is_file() and file.parent.name not in ("docker", "setup")
+    ]
     assert sorted(printed) == sorted(file.read_bytes() for file in (*files, ROOT / "constraints.txt"))
 
 

@@ -211,7 +211,7 @@ def test_the_plan_keeps_replica_side_semi_sync_out_of_a_mariadb_masters_option_f
     own = mariadb_master("10.11.8", unchanged=frozenset({"rpl_semi_sync_slave_enabled"}))
     plan = plan_setup(own, [running_replica(name, MARIADB, **ON_MARIADB) for name in "ab"], goal)
     found = [line for line in lines(plan, Action.OPTIONS, "m") if "slave_enabled" in line]
-    assert found == ([] if goal.is_managed else ["rpl_semi_sync_slave_enabled = OFF"])
+    assert found == ([] if goal.is_managed else ["loose_rpl_semi_sync_slave_enabled = OFF"])
     assert ("rpl_semi_sync_slave_enabled" in lines(plan, Action.REMOVE_OPTIONS, "m")) is goal.is_managed
     assert str(own.confirm_sql("rpl_semi_sync_slave_enabled")) in lines(plan, Action.SQL, "m")
 

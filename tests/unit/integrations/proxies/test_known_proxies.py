@@ -5,7 +5,7 @@ from services.analysis.routing_findings import routing_findings
 from services.model.records.proxies import KnownProxy, with_checks, with_needs
 from services.planning.operations.takeover import TakeoverPolicy, plan_takeover
 from services.planning.plan import Plan
-from tests.unit.planning.builders import key, master, replica
+from tests.unit.planning.builders import healthy_replica, key, master, replica
 
 M, A = key("m"), key("a")
 HEARD, SILENT = KnownProxy("1", M), KnownProxy("2", M, silent_since=100)
@@ -43,7 +43,7 @@ def test_only_a_needed_proxy_on_a_former_master_is_critical():
 def test_only_a_needed_proxy_refuses_a_takeover_that_is_not_forced():
     def plan(proxy, **policy):
         old = master(silent_proxies=(proxy,))
-        return plan_takeover(old, (old, replica("a", "m:1-6")), TakeoverPolicy(**policy))
+        return plan_takeover(old, (old, healthy_replica("a")), TakeoverPolicy(**policy))
 
     assert "stopped asking the leader" in str(plan(NEEDED))
     assert isinstance(plan(SILENT), Plan) and isinstance(plan(NEEDED, accepts_loss=True), Plan)
