@@ -66,6 +66,7 @@ from services.leadership.forwarding.client import CHALLENGE_PATH
 from services.model.request_errors import (
     LossNotAcceptedError,
     NodeError,
+    NotLeaderError,
     OperationRunningError,
     PlanChangedError,
     RequestUnconfirmedError,
@@ -252,6 +253,8 @@ async def _handle_request_error(request: Request, error: Exception) -> Response:
         body["ErrorCode"] = "plan-changed"
     elif isinstance(error, LossNotAcceptedError):
         body["ErrorCode"] = "needs-accept-loss"
+    elif isinstance(error, NotLeaderError):
+        body["ErrorCode"] = "not-leader"
     return json_reply(body, _STATUS_BY_ERROR.get(type(error), 500))
 
 

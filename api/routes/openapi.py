@@ -75,7 +75,8 @@ _ERROR = {
         "Details": {},
         "ErrorCode": {
             "type": "string",
-            "description": "In some errors: needs-accept-loss, plan-changed, still-running or unconfirmed.",
+            "description": "In some errors: needs-accept-loss, not-leader, plan-changed, still-running or "
+            "unconfirmed.",
         },
     },
     "required": ["Code", "Message", "Details"],

@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import quote
 
 from api.cli.client.endpoint import find_api
-from api.cli.client.http import NoSuchRouteError, UnknownOutcomeError
+from api.cli.client.http import Api, NoSuchRouteError, UnknownOutcomeError
 from api.cli.client.options import ClientError, Options
 from api.cli.client.printers import key_text
 from services.model.escaping import one_line
@@ -24,6 +24,7 @@ _TAKEOVER_SECONDS = 600.0
 _RECORD_SECONDS = 5.0
 """A takeover that has begun is in every node's store within this time."""
 _CLOCK_SECONDS = 2  # the resolution of an operation's age, and the difference between the nodes' clocks
+_ELECTION_SECONDS = 15.0
 _UNFINISHED = ("unconfirmed", "still-running")
 _PERCENT = re.compile(r"([0-9]+)% of")
 _BAR_CHARACTERS = 24
@@ -133,3 +134,16 @@ def _progress_line(operation: Any) -> str:
         share = (sum(weights[:at]) + weights[at] * (int(copied[1]) / 100 if copied else 0)) / sum(weights)
         text = current["Message"]
     return f"[{'#' * int(share * _BAR_CHARACTERS):<{_BAR_CHARACTERS}}] {share:4.0%} {text}"
+
+
+def send_to_leader(api: Api, path: str) -> Any:
+    """Send a change, and repeat it while an election keeps it from being begun. Raises ClientError."""
+    deadline = time.monotonic() + _ELECTION_SECONDS
+    while True:
+        reply = api.get(path, changes=True)
+        if (
+            not (isinstance(reply, dict) and reply.get("ErrorCode") == "not-leader")
+            or time.monotonic() > deadline
+        ):
+            return reply
+        time.sleep(_POLL_SECONDS)

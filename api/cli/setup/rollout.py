@@ -108,7 +108,7 @@ class Rollout:
         if lacking := [server.instance.key for server in servers if self.databases.lacks_certificate(server)]:
             text = f"give {name_list(lacking)} a certificate from this CA, and then require verified TLS"
             yield step(f"{text} (--no-server-certificates declines)", costs.SERVER_CERTIFICATES)
-        if len(options.nodes) > 1 and not self._settings.MySQLTopologyAllowedNetworks:
+        if self._lacks_networks(proposal):
             yield step("let the nodes log in only within the servers' subnets (MySQLTopologyAllowedNetworks)")
         for server in self._new_servers(proposal):
             yield step(
@@ -325,7 +325,7 @@ class Rollout:
         if not self.nodes.hosts:
             return Progress.DONE
         servers = self.nodes.known_servers()
-        if len(self._options.nodes) > 1 and not settings.MySQLTopologyAllowedNetworks:
+        if self._lacks_networks(self._proposal):
             admit_servers(config, (key.hostname for key in servers), self._neighbours)
         has_ours = any(map(self.databases.gets_certificate, self._proposal.plan.servers))
         is_open = has_ours and not settings.MySQLTopologySSLCAFile and not self.restarts
@@ -348,6 +348,12 @@ class Rollout:
                 authority.drop_old()
                 self._note(f"{authority.file}: removed the old CA")
         return Progress.AGAIN if is_changed else Progress.DONE
+
+    def _lacks_networks(self, proposal: Proposal) -> bool:
+        is_production = self._options.nodes[1:] or any(
+            map(self.databases.gets_certificate, proposal.plan.servers)
+        )
+        return bool(is_production) and not self._settings.MySQLTopologyAllowedNetworks
 
     def _leave_others(self, servers: Sequence[InstanceKey], state: str) -> None:
         if servers:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from urllib.parse import quote
 
+from api.cli.client.following import send_to_leader
 from api.cli.client.options import ClientError
 from api.cli.setup.account import ReplicationAccount, native_hash
 from api.cli.setup.administrator import Administrator
@@ -186,8 +187,8 @@ class Rotation:
     def _change_channel(self, nodes: NodeHosts, replica: Instance) -> None:
         """It is forced, because a MySQL pair's commits pause for a second while its replica reconnects."""
         key = replica.key
-        reply = nodes.api.get(
-            f"change-master-credentials/{quote(key.hostname)}/{key.port}?force=true", changes=True
+        reply = send_to_leader(
+            nodes.api, f"change-master-credentials/{quote(key.hostname)}/{key.port}?force=true"
         )
         if reply.get("Code") != "OK":
             raise ClientError(f"{key} keeps the old replication password: {reply.get('Message')}")

@@ -39,7 +39,8 @@ def add_server(cluster, new):
     done = run_command(cluster, *command)
     assert done.stdout == f"{new.key} was rebuilt, and replicates\n"
     assert re.search(r"^\[#{24}\] 100% done$", done.stderr, re.MULTILINE), done.stderr
-    assert cluster.source_of(new) == cluster.master().port
+    # A policy restarts its IO thread once, so that it acknowledges.
+    cluster.until(lambda: cluster.source_of(new) == cluster.master().port)
     cluster.servers.append(new)
 
 
