@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from http import HTTPStatus
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from api.cli.client.options import ClientError, Options
 DEFAULT_API = "http://localhost:3000"
 PACKAGED_CONFIG = Path("/etc/orchestray/orchestray.conf.json")
 _NODE_FILES = (PACKAGED_CONFIG, Path("/etc/orchestrator.conf.json"))
+_USES_TLS = re.compile(rb'"UseSSL"\s*:\s*"?true', re.IGNORECASE)
 
 
 def find_api(options: Options, *, changes: bool = True) -> Api:
@@ -23,8 +25,11 @@ def find_api(options: Options, *, changes: bool = True) -> Api:
     settings = options.node_settings
     if settings is None and not options.config:
         file = next((file for file in _NODE_FILES if os.access(file, os.R_OK)), None)
-        # Loading the file would slow down every command, so it is read only if the default fails.
-        if file is None or default.status_of("v2/session") == HTTPStatus.OK:
+        # Loading the file would slow down every command, so it is loaded only if the default fails.
+        # A request without TLS would make a node with TLS warn of an outdated proxy.
+        if file is None or (
+            not _USES_TLS.search(file.read_bytes()) and default.status_of("v2/session") == HTTPStatus.OK
+        ):
             return default
     else:
         file = Path(options.config)

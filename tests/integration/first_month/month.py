@@ -56,6 +56,12 @@ class Month:
             .partition(":")[0]
         )
 
+    def await_finding(self, text, seconds):
+        def shown():
+            return self.desk.sh("orchestray show shop", check=False).stdout
+
+        wait_until(lambda: text in shown(), seconds, shown)
+
     def assert_well(self, seconds=60):
         details = "orchestray show shop; orchestray show"
         wait_until(
@@ -106,15 +112,24 @@ class Month:
         assert self.show().returncode and self.master() != "db1"
         docker("start", "db1")
         self.type("orchestray -c ack-cluster-recoveries -a shop -r 'power cut'")
-        self.assert_well(180)
+        if self.site.flavour == "mariadb":  # the wiki has a MyISAM table, so `show` advises to compare it
+            self.await_finding("UnverifiedTables", 120)
+            wait_until(
+                lambda: (
+                    len({Host(name).sql("CHECKSUM TABLE wiki.searchindex") for name in self.servers}) == 1
+                ),
+                30,
+            )
+            self.type(f"orchestray -c untag -i db1.{DOMAIN}:3306 -t unverified-tables")
+        self.assert_well(120)
 
     def cut_off_the_proxy(self):
         rule = "tcp dport {3000, 3307} ip daddr != 127.0.0.1 drop"
         rules = f"table inet cut {{ chain out {{ type filter hook output priority 0; {rule}; }}; }}"
         self.site.app.sh(f"nft {shlex.quote(rules)}")
-        wait_until(lambda: "stopped asking" in self.show().stdout, 40, lambda: self.show().stdout)
+        self.await_finding("stopped asking", 40)
         self.desk.sh("orchestray -c api -path reelect")
-        wait_until(lambda: "stopped asking" in self.show().stdout, 20, lambda: self.show().stdout)
+        self.await_finding("stopped asking", 20)
         assert "--force" in self.type("orchestray -c graceful-master-takeover-auto -a shop", 1)
         self.site.await_edit()
         self.site.app.sh("nft delete table inet cut")

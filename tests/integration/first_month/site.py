@@ -113,7 +113,7 @@ class Host(Machine):
             finally:
                 process.kill()
                 os.close(terminal)
-        print(f"$ {command}\n{output}")
+                print(f"$ {command}\n{output}")
         return process.returncode, output.replace("\r", "")
 
 
