@@ -29,6 +29,7 @@ from api.cli.setup.node_keys import (
 )
 from api.cli.setup.option_folder import OptionFolder
 from api.cli.setup.options import Options, parse
+from api.cli.setup.outline import outline_hosts
 from api.cli.setup.planning import Proposal, propose
 from api.cli.setup.remainder import Remainder
 from api.cli.setup.reports import Result, print_plan, print_steps, print_survival
@@ -101,11 +102,11 @@ class _Setup:
         typed = typed_servers(options, settings, may_admit=bool(options.via))
         self._admin = Administrator(options, lambda: config.loaded().settings)
         self._admin.trust(address for addresses in typed.values() for address in addresses)
-        if options.via:  # an earlier run has confirmed them
-            seeds = (
-                InstanceKey.parse(seed, settings.DefaultInstancePort) for seed in settings.DiscoverySeeds
-            )
-            self._admin.trust(address for seed in seeds for address in addresses_of(seed.hostname))
+        seeds = (InstanceKey.parse(seed, settings.DefaultInstancePort) for seed in settings.DiscoverySeeds)
+        self._known = {(one, seed.port) for seed in seeds for one in addresses_of(seed.hostname)}
+        """The addresses and ports that an earlier run has confirmed."""
+        if options.via:
+            self._admin.trust(address for address, _ in self._known)
         self._folder = OptionFolder(config.path.with_name("servers"))
         self._rollout = Rollout(
             config, options, self._admin, self._folder, accept=self._accept, note=result.note
@@ -155,7 +156,11 @@ class _Setup:
         settings, authority = self._config.loaded().settings, Authority(self._config.path.parent)
         if settings.MySQLTopologySSLCAFile != str(authority.file) or self._options.no_server_certificates:
             return
-        new = (key for key in self._seeds if str(key) not in settings.DiscoverySeeds)
+        new = (
+            key
+            for key in self._seeds
+            if self._known.isdisjoint((one, key.port) for one in addresses_of(key.hostname))
+        )
         if any(self._admin.lacks_tls(key) for key in new):
             for name in TLS_KEYS:
                 self._config.remove(name)
@@ -182,7 +187,7 @@ class _Setup:
         return propose(found, alias, self._admin, config, options, has_node=has_node, has_scripts=has_scripts)
 
     def _print_plan(self) -> list[SetupStep]:
-        outline = self._rollout.outline(self._proposal)
+        outline = outline_hosts(self._proposal, self._config, self._options, self._rollout)
         return print_plan(
             self._proposal, self._config, self._folder, outline, has_via=bool(self._options.via)
         )

@@ -78,14 +78,15 @@ def choose_alias(found: FoundCluster, config: ConfigFile, options: Options, runn
 
 def add_cluster(config: ConfigFile, found: FoundCluster, alias: str, options: Options) -> None:
     settings, name = config.loaded().settings, found.cluster.name
-    if is_new_cluster(found, settings):
+    has_scripts = options.via or options.nodes  # they need to know every server's host
+    if has_scripts or is_new_cluster(found, settings):
         config.add_items("DiscoverySeeds", (str(server.key) for server in found.servers))
     # The node would otherwise log in there.
     declined = (key for one in found.servers for key in one.replicas if key.hostname in options.not_a_server)
     config.add_items(
         "DiscoveryIgnoreReplicaHostnameFilters", {f"^{re.escape(str(key))}$" for key in declined}
     )
-    if found.alias != alias:
+    if has_scripts or found.alias != alias:
         add_names(config, found.servers, alias)
     if not cluster_matches(settings.RecoverMasterClusterFilters, name, alias):
         config.add_items("RecoverMasterClusterFilters", [f"alias={alias}"])

@@ -20,7 +20,7 @@ from services.config.files import read_text
 from services.inspection.setup_survey import SetupPlan, read_setup_plan
 from services.model.plurals import name_list
 from services.planning.setup import costs
-from services.planning.setup.configuration import account_step
+from services.planning.setup.configuration import REBUILD_SCRIPT, account_step, keys_of
 from services.planning.setup.model import Need, SetupError, SetupStep
 from services.planning.setup.refusals import (
     BY_HAND,
@@ -46,6 +46,12 @@ class Proposal:
     replication_password: str = field(default="", repr=False)
     unanswered: list[str] = field(default_factory=list)
     """The flags for the questions that could not be asked."""
+
+    def rebuilds_by_script(self, settings: Settings) -> bool:
+        """Return whether the cluster has the shipped script in ``RebuildProcesses``, or is about to."""
+        hooks = settings_for(settings, self.found.cluster.name, self.alias).RebuildProcesses
+        added = (hook for step in self.steps for hook in keys_of(step).get("RebuildProcesses", ()))
+        return REBUILD_SCRIPT in (*hooks, *added)
 
 
 def propose(

@@ -6,18 +6,17 @@ needs a leader. A new CA is trusted everywhere before it signs, and TLS is requi
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
-from pathlib import Path
 from urllib.parse import quote
 
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.api_tls import certificate_hosts, required_hosts, uses_own_certificate
 from api.cli.setup.authority import Authority
 from api.cli.setup.config_file import ConfigFile
-from api.cli.setup.database_hosts import DatabaseHosts, verifies
+from api.cli.setup.database_hosts import DatabaseHosts
 from api.cli.setup.discovery import FoundCluster
+from api.cli.setup.hardening import Hardening
 from api.cli.setup.job import Job
 from api.cli.setup.new_server import NewServer
 from api.cli.setup.node_hosts import NodeHosts
@@ -26,24 +25,22 @@ from api.cli.setup.option_folder import OptionFolder
 from api.cli.setup.options import Options
 from api.cli.setup.planning import Proposal
 from api.cli.setup.proxy_hosts import ProxyHosts
+from api.cli.setup.rebuild_access import rebuild_obstacles
 from api.cli.setup.restarts import restart_directly, restart_in_turn
 from api.cli.setup.rotation import Rotation
 from api.cli.setup.scripts import Scripts
-from api.cli.setup.site_keys import admit_servers, neighbours_of, writer_ports
+from api.cli.setup.site_keys import neighbours_of, writer_ports
 from api.cli.setup.terminal import confirm, has_terminal, say
 from api.cli.setup.waits import wait_until
-from services.config import Settings, settings_for
-from services.host.files import exists
+from services.config import Settings
 from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 from services.planning.setup import costs
-from services.planning.setup.configuration import REBUILD_SCRIPT
-from services.planning.setup.model import Action, Need, ServerSetup, SetupError, SetupStep
+from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 from services.planning.setup.refusals import WAIT_SECONDS
 from services.version import RELEASE
 
 _SETTLE_SECONDS = 60.0
-_CHECK_SECONDS = 300.0
 
 
 class Progress(Enum):
@@ -74,66 +71,24 @@ class Rollout:
             ProxyHosts(config, self.scripts, self.nodes),
             Authority(config.path.parent),
         )
+        self.hardening = Hardening(config, options, self.databases)
         self.installed: set[InstanceKey] = set()
         """The servers whose hosts are known to have their option files."""
         self.restarts: list[ServerSetup] = []
         """The servers that a person still has to restart, or to let setup restart."""
         self.left: list[SetupStep] = []
-        self._needs_ca = options.new_ca or self._authority.is_due
-        self._needs_passwords = options.rotate_passwords
+        self.needs_ca = options.new_ca or self._authority.is_due
+        self.needs_passwords = options.rotate_passwords
 
     @property
     def _settings(self) -> Settings:
         return self._config.loaded().settings
 
-    def outline(self, proposal: Proposal) -> Iterator[SetupStep]:
-        """Describe the steps that follow the plan's SQL."""
-        options, servers = self._options, proposal.plan.servers
-
-        def step(text: str, cost: str = "") -> SetupStep:
-            return SetupStep(Action.MANUAL, text, cost=cost)
-
-        verb = "run" if options.via else "write"
-        if self._needs_ca:
-            yield step("create a new CA, let all nodes trust it, and replace all certificates", costs.NEW_CA)
-        if self.nodes.hosts:
-            text = "it installs these files, and starts the node, or reloads or restarts one at a time"
-            yield step(f"{verb} a script for the nodes on {', '.join(self.nodes.hosts)}: {text}")
-        hosts = ", ".join(dict.fromkeys(self.databases.host_of(server.instance) for server in servers))
-        yield step(f"{verb} a script for each of {hosts} that needs one: it installs the option file")
-        if self.nodes.hosts and proposal.found.master.is_mariadb and self._rebuilds_by_script(proposal):
-            yield step(
-                "let those scripts install mariadb-backup and an ssh key, for rebuilds", costs.ROOT_ACCESS
-            )
-        if lacking := [server.instance.key for server in servers if self.databases.lacks_certificate(server)]:
-            text = f"give {name_list(lacking)} a certificate from this CA, and then require verified TLS"
-            yield step(f"{text} (--no-server-certificates declines)", costs.SERVER_CERTIFICATES)
-        if self._lacks_networks(proposal):
-            yield step("let the nodes log in only within the servers' subnets (MySQLTopologyAllowedNetworks)")
-        for server in self._new_servers(proposal):
-            yield step(
-                f"install the files of the empty server {server.key}, restart it, and copy the data to it"
-            )
-        if (port := writer_ports(self._settings).get(proposal.alias)) and self._settings.HAProxyHosts:
-            text = (
-                f"it installs HAProxy if that is missing, and adds the routes, with port {port} for writers"
-            )
-            yield step(
-                f"{verb} a script for the proxies on {', '.join(self._settings.HAProxyHosts)}: {text}",
-                costs.ROUTES,
-            )
-        if self._needs_passwords or self._rotation(proposal).is_under_way:
-            yield step("replace the passwords of the node's account and of replication", costs.ROTATION)
-        if options.restart_master and options.via:
-            yield step(
-                "if the master needs a restart, switch to a replica for that, and back", costs.MASTER_RESTART
-            )
-
     def refuse_early(self, proposal: Proposal) -> None:
         """Find what would stop the run halfway. Nothing is changed."""
-        if self._needs_passwords:
-            self._rotation(proposal).refuse_unsafe()
-        new = (server.server for server in self._new_servers(proposal))
+        if self.needs_passwords:
+            self.rotation(proposal).refuse_unsafe()
+        new = (server.server for server in self.new_servers(proposal))
         if self._options.via:
             hosts = [self.databases.host_of(server.instance) for server in (*proposal.plan.servers, *new)]
             is_root = '[ "$(id -u)" = 0 ] || fail "--via must lead to root, as in: ssh {host} sudo"'
@@ -165,7 +120,8 @@ class Rollout:
         for stage in (*stages, self._restart, self._harden):
             if (progress := stage()) is not Progress.DONE:
                 return progress
-        self._test_rebuilds()
+        if self.nodes.hosts and proposal.rebuilds_by_script(self._settings):
+            self.left += rebuild_obstacles(server.key for server in proposal.found.servers)
         return Progress.DONE
 
     def _at_stop(self, stop: Sequence[SetupStep]) -> Progress:
@@ -187,14 +143,14 @@ class Rollout:
         return Progress.AGAIN
 
     def _begin_changes(self) -> None:
-        if self._needs_ca and not (self._authority.is_being_replaced and self._authority.can_sign):
+        if self.needs_ca and not (self._authority.is_being_replaced and self._authority.can_sign):
             self._accept()
             self._authority.add_new()
             self._note(f"{self._authority.file}: added a new CA")
-        if self._needs_passwords:
+        if self.needs_passwords:
             self._accept()
-            self._rotation(self._proposal).begin()
-        self._needs_ca = self._needs_passwords = False
+            self.rotation(self._proposal).begin()
+        self.needs_ca = self.needs_passwords = False
 
     def _start_nodes(self) -> Progress:
         if not self.nodes.hosts:
@@ -236,7 +192,7 @@ class Rollout:
             self.restarts.append(proposal.plan.servers[0])
         return Progress.DONE
 
-    def _new_servers(self, proposal: Proposal) -> Iterator[NewServer]:
+    def new_servers(self, proposal: Proposal) -> Iterator[NewServer]:
         members = {key for server in proposal.found.servers for key in (server.key, *server.also_known_as)}
         for text in self._options.add_server:
             if (key := InstanceKey.parse(text, self._settings.DefaultInstancePort)) not in members:
@@ -244,7 +200,7 @@ class Rollout:
 
     def _add_servers(self) -> Progress:
         proposal = self._proposal
-        for new in self._new_servers(proposal):
+        for new in self.new_servers(proposal):
             self._accept()
             self._folder.add(new.key, new.options)
             databases = self.databases.acting_as(new.admin)
@@ -272,11 +228,11 @@ class Rollout:
         is_routed = self._proxies.install(self._proposal.alias, keys, self._neighbours)
         return Progress.DONE if is_routed else Progress.STOPPED
 
-    def _rotation(self, proposal: Proposal) -> Rotation:
+    def rotation(self, proposal: Proposal) -> Rotation:
         return Rotation(proposal, self._admin, self._config, self._note)
 
     def _rotate(self) -> Progress:
-        if not (rotation := self._rotation(self._proposal)).is_under_way:
+        if not (rotation := self.rotation(self._proposal)).is_under_way:
             return Progress.DONE
         self._accept()
         if rotation.advance(self.nodes):
@@ -320,70 +276,24 @@ class Rollout:
         wait_until(is_fine, f"the node to protect {alias}", _SETTLE_SECONDS, may_expire=True)
 
     def _harden(self) -> Progress:
-        """These keys apply to all clusters, so all servers must pass first."""
-        config, settings, authority = self._config, self._settings, self._authority
         if not self.nodes.hosts:
             return Progress.DONE
-        servers = self.nodes.known_servers()
-        if self._lacks_networks(self._proposal):
-            admit_servers(config, (key.hostname for key in servers), self._neighbours)
-        has_ours = any(map(self.databases.gets_certificate, self._proposal.plan.servers))
-        is_open = has_ours and not settings.MySQLTopologySSLCAFile and not self.restarts
-        uses_ours = is_open or settings.MySQLTopologySSLCAFile == str(authority.file)
-        failing = []
-        if uses_ours and (is_open or authority.is_being_replaced):
-            failing = [key for key in servers if not verifies(key, settings, authority.signer)]
-            self._leave_others(failing, "have no certificate from the current CA")
-        if is_open and not failing:
-            config.replace("MySQLTopologyUseMutualTLS", True)
-            config.replace("MySQLTopologySSLCAFile", str(authority.file))
-            config.replace("MySQLTopologySSLVerifyHostname", True)
-            config.remove("MySQLTopologySSLSkipVerify")
-        if is_changed := config.is_changed or (authority.is_being_replaced and not failing):
-            self._accept()
-            if config.is_changed:
-                self._note(f"{config.path}: set {', '.join(config.additions())}")
-                config.save()
-            if authority.is_being_replaced and not failing:
-                authority.drop_old()
-                self._note(f"{authority.file}: removed the old CA")
-        return Progress.AGAIN if is_changed else Progress.DONE
-
-    def _lacks_networks(self, proposal: Proposal) -> bool:
-        is_production = self._options.nodes[1:] or any(
-            map(self.databases.gets_certificate, proposal.plan.servers)
-        )
-        return bool(is_production) and not self._settings.MySQLTopologyAllowedNetworks
+        known, servers = self.nodes.known_servers(), self._proposal.plan.servers
+        failing = self.hardening.prepare(servers, known, self._neighbours, awaits_restart=bool(self.restarts))
+        self._leave_others(failing, "have no certificate from the current CA")
+        drops_old = self._authority.is_being_replaced and not failing
+        if not (self._config.is_changed or drops_old):
+            return Progress.DONE
+        self._accept()
+        if self._config.is_changed:
+            self._note(f"{self._config.path}: set {', '.join(self._config.additions())}")
+            self._config.save()
+        if drops_old:
+            self._authority.drop_old()
+            self._note(f"{self._authority.file}: removed the old CA")
+        return Progress.AGAIN
 
     def _leave_others(self, servers: Sequence[InstanceKey], state: str) -> None:
         if servers:
             text = f"{name_list(servers)} {state}: run setup for their cluster, or start or forget them"
             self.left.append(SetupStep(Action.MANUAL, text))
-
-    def _rebuilds_by_script(self, proposal: Proposal) -> bool:
-        hooks = settings_for(self._settings, proposal.found.cluster.name, proposal.alias).RebuildProcesses
-        return REBUILD_SCRIPT in hooks or any(
-            REBUILD_SCRIPT in line for step in proposal.steps for line in step.lines
-        )
-
-    def _test_rebuilds(self) -> None:
-        if not (
-            self.nodes.hosts and self._rebuilds_by_script(self._proposal) and exists(Path(REBUILD_SCRIPT))
-        ):
-            return
-        test = ["runuser", "-u", "orchestray", "--", REBUILD_SCRIPT, "--check"]
-        test += (str(server.key) for server in self._proposal.found.servers)
-        try:
-            done = subprocess.run(
-                test,
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-                timeout=_CHECK_SECONDS,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            raise SetupError(f"`{' '.join(test)}` took longer than {_CHECK_SECONDS:g} s") from None
-        if done.returncode:
-            text = f"rebuilds would fail, so correct this, and repeat the test: {done.stderr.strip()[-600:]}"
-            self.left.append(SetupStep(Action.MANUAL, text, body=(" ".join(test),)))

@@ -9,7 +9,7 @@ from services.model.keys import InstanceKey
 from services.model.plurals import name_list
 
 PROXY_FIX = (
-    "start it, let it reach the nodes' API and agent ports, and if the nodes have changed, run "
+    "start it, let it reach the API and agent ports of all nodes, and if the nodes have changed, run "
     "`orchestray setup` for it"
 )
 _WARNING_SECONDS = 900

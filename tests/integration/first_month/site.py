@@ -54,7 +54,7 @@ _ADMIN = (
 _EDITOR = """#!/bin/sh
 while sleep 1; do
     title=P$(date +%s%N)
-    reply=$(curl -sm 30 localhost/mediawiki/api.php -d "action=edit&format=json" \\
+    reply=$(curl -sfm 30 localhost/mediawiki/api.php -d "action=edit&format=json" \\
         -d "title=$title&text=x&token=%2B%5C")
     case $reply in
     *'"result":"Success"'*) echo "$title" >>/confirmed ;;
