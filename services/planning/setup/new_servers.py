@@ -6,7 +6,14 @@ from collections.abc import Collection
 
 from services.planning.setup.model import ServerSetup
 
-_COPIED = ("binlog_format", "sync_binlog", "gtid_strict_mode", "gtid_mode", "enforce_gtid_consistency")
+_COPIED = (
+    "binlog_format",
+    "sync_binlog",
+    "gtid_strict_mode",
+    "gtid_mode",
+    "enforce_gtid_consistency",
+    "max_connect_errors",
+)
 
 
 def options_for_new_server(
