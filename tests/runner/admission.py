@@ -46,7 +46,7 @@ def _has_spare_time(folder: Path) -> bool:
             time.sleep(0.2)
             return False
         times = psutil.cpu_times_percent(_SAMPLE_SECONDS)
-    busy_cores = (100 - times.idle - times.iowait - times.nice) / 100 * psutil.cpu_count()
+    busy_cores = (100 - times.idle - times.iowait) / 100 * psutil.cpu_count()
     return busy_cores < _BUSY_FRACTION * processor_limit()
 
 

@@ -19,7 +19,7 @@ from services.leadership.forwarding.signing import (
     request_digest,
     sign,
 )
-from services.model.request_errors import RequestUnconfirmedError, UnavailableError
+from services.model.request_errors import NotLeaderError, RequestUnconfirmedError, UnavailableError
 
 if TYPE_CHECKING:
     import aiohttp
@@ -96,12 +96,12 @@ async def forward(
 ) -> Reply:
     """Forward a request to the leader. ``is_still_leader`` returns whether the target is the known leader.
 
-    Raises UnavailableError if the request was not executed, or RequestUnconfirmedError if it may have been.
+    Raises NotLeaderError or UnavailableError if it was not executed, or else RequestUnconfirmedError.
     """
     async with _session(target) as session:
         challenge = await _request_challenge(session, target, CHALLENGE_SECONDS)
         if not challenge.is_leader:
-            raise UnavailableError(
+            raise NotLeaderError(
                 f"nothing was done: {target.node} is not the leader, although {change.front} still lists it "
                 "as the leader"
             )

@@ -90,13 +90,17 @@ class Person:
     def complete(self, *flags, run=None):
         """Follow the printed steps until only those for the node's host are left."""
         named = []
-        for _ in range(5):
+        for _ in range(6):
+            installed = self._option_files()
             done = (run or self.run)(*self.answers, *flags, *named)
             assert done.returncode in (0, 3), done.stdout + done.stderr
-            is_confirmed, named = bool(named), self.follow(done.stdout)
+            is_confirmed, named = named and installed == self._option_files(), self.follow(done.stdout)
             if is_confirmed and "Stopped" not in done.stdout and "each database host" not in done.stdout:
                 return done
         raise AssertionError(f"setup keeps naming steps:\n{self.printed[-1]}")
+
+    def _option_files(self):
+        return {path: path.read_text() for path in self.config.with_name("servers").glob("*.cnf")}
 
     def follow(self, output):
         """Return the flag for the next run. The servers have no hosts of their own, so no script is run."""

@@ -51,7 +51,8 @@ def test_setup_prepares_a_bare_cluster_without_failed_writes(version, replicas, 
         person.complete(*flags, run=person.run_killed if ending == "killed" else None)
 
         assert ending == "whole" or len(person.printed) > 8
-        assert ending == "killed" or f"That of {topology.master.key} has new lines" in "".join(person.printed)
+        scripts = person.config.with_name("scripts").glob(f"*{topology.master.port}*")
+        assert not [path for path in scripts if "read_only = ON" in path.read_text()], "no node runs yet"
         assert ("DurabilityPolicy" in person.config.read_text()) is (policy != "declined")
         assert topology.master.options[topology.master.flavour.read_only.replace("-", "_")] == "ON"
         assert_complete(person, *flags)
