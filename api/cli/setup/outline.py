@@ -45,8 +45,10 @@ def outline_hosts(
             f"{verb} a script for the proxies on {', '.join(settings.HAProxyHosts)}: {text}",
             costs.ROUTES,
         )
-    if rollout.needs_passwords or rollout.rotation(proposal).is_under_way:
+    if rollout.needs_passwords:
         yield step("replace the passwords of the node's account and of replication", costs.ROTATION)
+    elif rollout.rotation(proposal).is_under_way:
+        yield step("finish the replacement of passwords that an earlier run has begun")
     if options.restart_master and options.via:
         yield step(
             "if the master needs a restart, switch to a replica for that, and back", costs.MASTER_RESTART

@@ -115,7 +115,8 @@ class Rollout:
         self.restarts, self.left = [], []
         if stop:
             return self._at_stop(stop)
-        self._begin_changes()
+        if self._begin_changes():
+            return Progress.AGAIN
         stages = (self._start_nodes, self._prepare_databases, self._add_servers, self._route, self._rotate)
         for stage in (*stages, self._restart, self._harden):
             if (progress := stage()) is not Progress.DONE:
@@ -142,15 +143,17 @@ class Rollout:
             job.run(stop, self.installed, lambda key: restart_directly(key, commands[key], self._admin))
         return Progress.AGAIN
 
-    def _begin_changes(self) -> None:
+    def _begin_changes(self) -> bool:
+        """Return whether the node's account has a new password, which the survey must take up."""
         if self.needs_ca and not (self._authority.is_being_replaced and self._authority.can_sign):
             self._accept()
             self._authority.add_new()
             self._note(f"{self._authority.file}: added a new CA")
-        if self.needs_passwords:
+        if rotates := self.needs_passwords:
             self._accept()
             self.rotation(self._proposal).begin()
         self.needs_ca = self.needs_passwords = False
+        return rotates
 
     def _start_nodes(self) -> Progress:
         if not self.nodes.hosts:
