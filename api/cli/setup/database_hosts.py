@@ -29,13 +29,19 @@ from services.mysql.connection import Connection
 from services.mysql.errors import MySQLError
 from services.mysql.literals import quoted_text
 from services.planning.setup.configuration import REBUILD_SCRIPT
-from services.planning.setup.host_scripts import HostScript, certificate_paths, database_script
+from services.planning.setup.host_scripts import (
+    HostScript,
+    certificate_options,
+    certificate_paths,
+    database_script,
+)
 from services.planning.setup.model import ServerSetup, SetupError
 from services.policies.logins import login
 
 _SECONDS = 10.0
 _GENERATED = ("", "None", "server-cert.pem")
 """The values of ``ssl_cert`` on a server without a certificate, or with one that it has made up."""
+_CLIENT_CERTIFICATES = "SELECT 1 FROM mysql.user WHERE ssl_type IN ('X509', 'SPECIFIED') LIMIT 1"
 
 
 def verifies(key: InstanceKey, settings: Settings, authorities: bytes) -> bool:
@@ -101,14 +107,16 @@ class DatabaseHosts:
         ]
 
     def gets_certificate(self, server: ServerSetup) -> bool:
-        """A certificate from another CA stays."""
+        """A certificate from another CA stays, and so does a generated one whose CA vouches for clients."""
         settings, current = self._config.loaded().settings, server.variables.get("ssl_cert", "")
         is_usual = (
             settings.MySQLTopologySSLCAFile == str(self._authority.file) or self._folder.has_certificates
         )
         is_offered = (len(self._options.nodes) > 1 or is_usual) and not self._options.no_server_certificates
         return current == certificate_paths(server.instance.key.port)[0] or (
-            is_offered and current in _GENERATED
+            is_offered
+            and current in _GENERATED
+            and not self._admin.read(server.instance.key, _CLIENT_CERTIFICATES)
         )
 
     def lacks_certificate(self, server: ServerSetup) -> bool:
@@ -148,9 +156,8 @@ class DatabaseHosts:
             ):
                 accept()
                 self._authority.renew_server(file, hosts)
-                self._folder.add(
-                    key, dict(zip(("ssl_cert", "ssl_key"), certificate_paths(key.port), strict=True))
-                )
+            if exists(file):
+                self._folder.add(key, certificate_options(server.instance))
             pair = (file.read_text(), file.with_suffix(".key").read_text()) if exists(file) else None
         hooks = settings_for(self._config.loaded().settings, "", alias).RebuildProcesses
         rebuild_key = self._nodes.rebuild_key() if REBUILD_SCRIPT in hooks and self._nodes.hosts else ""
@@ -160,10 +167,11 @@ class DatabaseHosts:
 
     def load_certificate(self, server: ServerSetup) -> bool:
         """Make the server use its installed certificate. Return False if that takes a restart."""
-        key, (certificate, private) = server.instance.key, certificate_paths(server.instance.key.port)
+        key, options = server.instance.key, certificate_options(server.instance)
+        certificate = options["ssl_cert"]
         if server.is_mysql_since(8, 0, 16):
-            files = f"ssl_cert = {quoted_text(certificate)}, GLOBAL ssl_key = {quoted_text(private)}"
-            self._admin.run(key, [f"SET GLOBAL {files}", "ALTER INSTANCE RELOAD TLS"])
+            files = ", ".join(f"GLOBAL {name} = {quoted_text(path)}" for name, path in options.items())
+            self._admin.run(key, [f"SET {files}", "ALTER INSTANCE RELOAD TLS"])
         elif server.instance.is_mariadb and server.variables.get("ssl_cert") == certificate:
             self._admin.run(key, ["FLUSH LOCAL SSL"])
         else:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from services.model.instance import Instance
 from services.planning.setup.model import ServerSetup
 
 SERVER_FOLDER = "/etc/mysql/orchestray"
@@ -56,6 +57,12 @@ class HostScript:
 
 def certificate_paths(port: int) -> tuple[str, str]:
     return f"{SERVER_FOLDER}/{port}.pem", f"{SERVER_FOLDER}/{port}.key"
+
+
+def certificate_options(server: Instance) -> dict[str, str]:
+    """MySQL checks its own certificate against ``ssl_ca``. The certificate's file ends with the CA."""
+    certificate, key = certificate_paths(server.key.port)
+    return {"ssl_cert": certificate, "ssl_key": key} | ({} if server.is_mariadb else {"ssl_ca": certificate})
 
 
 def database_script(
