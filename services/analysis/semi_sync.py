@@ -9,6 +9,7 @@ from services.model.advice import NO_ADVICE, Advice, Command, Prose, joined, mer
 from services.model.binlog_gap import updates_variable
 from services.model.durability_policy import (
     DurabilityPolicy,
+    is_excluded_from_automation,
     is_remote,
     is_unprotected,
     why_cannot_acknowledge,
@@ -192,6 +193,9 @@ def regain_acknowledger_fix(master: Instance, replicas: Sequence[Instance], poli
         if replica.semi_sync_replica_status or (
             policy.is_managed and not why_cannot_acknowledge(replica, master, policy)
         ):
+            if not replica.semi_sync_replica_status and is_excluded_from_automation(replica):
+                command = Command("end-maintenance" if replica.maintenance else "end-downtime", replica.key)
+                return Prose("let the policy use ", str(replica.key), " again: run ", command)
             paused = ", unless DurabilityPolicy is paused" if policy.is_managed else ""
             return f"none: semi-sync resumes once {replica.key} has caught up{paused}"
     if policy.is_managed:

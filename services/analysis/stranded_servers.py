@@ -140,11 +140,22 @@ def _failed_rebuild_warning(server: Instance, topology: Topology) -> Advice:
     has_members = topology.replicas_of(key) or len(server.cluster_record.members) > 1
     if master is None or master.key != key or not has_members:
         first = rebuild_prerequisite(server, master, topology) if master and master.key != key else ""
-        return unfinished_rebuild_advice(server).also(first) if is_rebuilding else NO_ADVICE
+        if is_rebuilding:
+            return unfinished_rebuild_advice(server).also(first)
+        return _tagged_copy_warning(server) if server.replication_running else NO_ADVICE
     return Advice(
         f"the rebuild of {key} did not complete, and it is now the master",
         "once its data is complete, run ",
         copy_completion_commands(server),
+    )
+
+
+def _tagged_copy_warning(replica: Instance) -> Advice:
+    return Advice(
+        f"{replica.key} may lack data after a rebuild, so it is not promoted and serves no reads",
+        rebuild_advice(replica),
+        "; or, once its data is complete, run ",
+        copy_completion_commands(replica),
     )
 
 

@@ -71,7 +71,8 @@ class CommitWaits:
     def _due_reconnects(self, master: Instance, view: ClusterView) -> tuple[Step, ...]:
         if view.cluster.is_fragment or view.unread or not self._coordinator.may_heal(view.cluster.id):
             return ()
-        spared = [peer.key for peer in view.instances if not self._attempts.is_due((_SPARED, peer.key))]
+        keys = (peer.key for peer in view.instances)
+        spared = [key for key in keys if not self._attempts.is_due((_SPARED, master.key, key))]
         policy = durability_policy(self._runner.settings_of(view))
         return due_reconnects(master, view.with_strays, policy, spared)
 
@@ -89,7 +90,7 @@ class CommitWaits:
                 text = f"commits on {master.key} wait, so {key} is retried every few seconds: {why}"
                 await runner.report(RECONNECT_REPLICAS, [text], key, view)
         for key in state.reconnected:
-            attempts.postpone((_SPARED, key), _MAX_SPARE_SECONDS, _SPARE_SECONDS)
+            attempts.postpone((_SPARED, master.key, key), _MAX_SPARE_SECONDS, _SPARE_SECONDS)
         if state.reconnected:
             names = name_list(sorted(state.reconnected))
             state.side_effects.append(f"reconnected {names}, for which commits on {master.key} waited")

@@ -60,9 +60,19 @@ class BeginDowntime(Request[None]):
             ends_at=add_seconds(context.now, self.seconds or DEFAULT_SECONDS),
         )
         entry = context.entry("begin-downtime", downtime.summary, key=self.key, by=self.by)
-        await DOWNTIME_KINDS.put(context.store, downtime.key, downtime.reason, self.kind)
+        kind = DowntimeKind.REBUILD if await _renews_rebuild(context, downtime) else self.kind
+        await DOWNTIME_KINDS.put(context.store, downtime.key, downtime.reason, kind)
         await context.store.registrations.begin_downtime(downtime, entry)
         context.events.append(entry)
+
+
+async def _renews_rebuild(context: RequestContext, new: Downtime) -> bool:
+    """Return whether this only prolongs the downtime of an unfinished rebuild."""
+    kinds = await DOWNTIME_KINDS.read(context.store, {new.key: new.reason})
+    return kinds[new.key] is DowntimeKind.REBUILD and any(
+        (old.key, old.reason) == (new.key, new.reason)
+        for old in await context.store.registrations.downtimes(context.now)
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -2,11 +2,15 @@
 
 import pytest
 
-from services.model.downtime_kinds import DowntimeKind
+from services.config import Settings
+from services.model.downtime_kinds import REBUILDING, DowntimeKind
 from services.model.keys import InstanceKey
 from services.model.raised_limits import RaisedLimit
 from services.model.records.registrations import InstanceTag
 from services.model.tags import RAISED_LIMITS, TagTerm
+from services.registrations.own_downtimes import begin_rebuild_downtime
+from services.registrations.request import RequestContext
+from services.registrations.servers import BeginDowntime
 from services.store.attribute_records import DOWNTIME_KINDS, LIMITS, read_raised_limits
 
 A, B = InstanceKey("a", 3306), InstanceKey("b", 3306)
@@ -33,6 +37,15 @@ async def test_a_kind_ends_with_its_downtime(store):
     assert await DOWNTIME_KINDS.read(store, {A: "new disks"}) == {A: DowntimeKind.OPERATOR}
     await DOWNTIME_KINDS.put(store, A, "patching", DowntimeKind.OPERATOR)
     assert await DOWNTIME_KINDS.read(store, {A: "patching"}) == {A: DowntimeKind.OPERATOR}
+
+
+async def test_renewing_the_downtime_of_a_rebuild_keeps_its_kind_but_typing_its_reason_gives_none(store):
+    await begin_rebuild_downtime(store, A, "orchestray")
+    for key in (A, B):
+        request = BeginDowntime(key=key, owner="dba", reason=REBUILDING)
+        await request.carry_out(RequestContext(store, Settings()))
+    kinds = await DOWNTIME_KINDS.read(store, {A: REBUILDING, B: REBUILDING})
+    assert kinds == {A: DowntimeKind.REBUILD, B: DowntimeKind.OPERATOR}
 
 
 async def test_raised_limits_last_as_long_as_their_tag(store):

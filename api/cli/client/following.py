@@ -24,7 +24,7 @@ _TAKEOVER_SECONDS = 600.0
 _RECORD_SECONDS = 5.0
 """A takeover that has begun is in every node's store within this time."""
 _CLOCK_SECONDS = 2  # the resolution of an operation's age, and the difference between the nodes' clocks
-_ELECTION_SECONDS = 15.0
+_ELECTION_SECONDS = 30.0
 _UNFINISHED = ("unconfirmed", "still-running")
 _PERCENT = re.compile(r"([0-9]+)% of")
 _BAR_CHARACTERS = 24
@@ -136,14 +136,12 @@ def _progress_line(operation: Any) -> str:
     return f"[{'#' * int(share * _BAR_CHARACTERS):<{_BAR_CHARACTERS}}] {share:4.0%} {text}"
 
 
-def send_to_leader(api: Api, path: str) -> Any:
-    """Send a change, and repeat it while an election keeps it from being begun. Raises ClientError."""
+def send_to_leader(api: Api, path: str, *, is_idempotent: bool) -> Any:
+    """Send a change, and repeat it while an election is in its way. Raises ClientError."""
+    codes = ("not-leader", "unconfirmed") if is_idempotent else ("not-leader",)
     deadline = time.monotonic() + _ELECTION_SECONDS
     while True:
         reply = api.get(path, changes=True)
-        if (
-            not (isinstance(reply, dict) and reply.get("ErrorCode") == "not-leader")
-            or time.monotonic() > deadline
-        ):
+        if not isinstance(reply, dict) or reply.get("ErrorCode") not in codes or time.monotonic() > deadline:
             return reply
         time.sleep(_POLL_SECONDS)

@@ -156,6 +156,10 @@ def parse(argv: Sequence[str], environment: Mapping[str, str]) -> Options:
             # As with getopts, option parsing stops at the first non-option argument.
             leftover = values["leftover"] = tuple(words if word == "--" else [word, *words])
             misplaced = next((argument for argument in leftover if argument in _FIELD_BY_FLAG), "")
+            if values.keys() & ALL_FLAGS.values():  # orchestrator's client, which ignores the rest, has none
+                misplaced = next(
+                    (argument for argument in leftover[1:] if argument.startswith("-")), misplaced
+                )
             if misplaced:
                 raise ClientError(f"nothing was done: put {misplaced} before {leftover[0]}")
             break

@@ -139,7 +139,7 @@ class ClusterApi:
         return state
 
     def change(self, path: str) -> Any:
-        return _accepted(send_to_leader(self._api(), path))
+        return _accepted(send_to_leader(self._api(), path, is_idempotent=True))
 
     def await_readers(self, server: Server) -> int:
         return int(_accepted(self._api(changes=False).get(f"await-readers/{server.path}"))["Details"])
@@ -151,7 +151,7 @@ class ClusterApi:
         """Replace the master. Return its successor, any warning, the clients left behind, and the pause."""
         path, api = f"{_TAKEOVER}/{master.path}{f'/{successor.path}' if successor else ''}", self._api()
         reply = Follower(self._options, say).take_over(
-            lambda: send_to_leader(api, path), _TAKEOVER, master.name
+            lambda: send_to_leader(api, path, is_idempotent=False), _TAKEOVER, master.name
         )
         warning = str(_accepted(reply)["Message"]).partition("warning: ")[2]
         details = reply["Details"]

@@ -188,7 +188,9 @@ class Rotation:
         """It is forced, because a MySQL pair's commits pause for a second while its replica reconnects."""
         key = replica.key
         reply = send_to_leader(
-            nodes.api, f"change-master-credentials/{quote(key.hostname)}/{key.port}?force=true"
+            nodes.api,
+            f"change-master-credentials/{quote(key.hostname)}/{key.port}?force=true",
+            is_idempotent=True,
         )
         if reply.get("Code") != "OK":
             raise ClientError(f"{key} keeps the old replication password: {reply.get('Message')}")

@@ -182,6 +182,7 @@ def test_any_other_filter_is_named_with_its_removal(top, rules):
     [
         ({}, MANAGED, "none: "),
         (ACKS, UNMANAGED, "none: "),
+        ({"is_downtimed": True}, MANAGED, f"let the policy use {R1} again: run `orchestray -c end-downtime"),
         ({"log_replica_updates_enabled": False}, MANAGED, f"restart {R1} with log_replica_updates = ON"),
         (DUPLICATE, MANAGED, "start, fix or rebuild"),
     ],

@@ -509,6 +509,12 @@ def test_dry_run_after_an_extra_argument_is_refused(api_server: ApiServer, cli: 
     assert "nothing was done: put --dry-run before more" in err
 
 
+def test_a_value_after_a_flag_does_not_hide_the_options_behind_it(api_server: ApiServer, cli: RunCli) -> None:
+    status, _, err = cli("-c", "rebuild", "-i", "orders-2", "--confirm", "orders-2", "-d", "orders-1")
+    assert (status, api_server.node.calls) == (1, [])
+    assert "nothing was done: put -d before orders-2" in err
+
+
 def test_a_dry_run_is_not_sent_to_a_server_without_dry_run_support(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

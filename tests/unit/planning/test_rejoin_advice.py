@@ -43,6 +43,12 @@ def test_a_master_is_not_told_to_rebuild_itself():
     assert "-c rebuild -i a:3306 --confirm`" in of_replica
 
 
+def test_a_replica_with_an_incomplete_copy_is_reported_although_it_replicates():
+    site = Site()
+    finding = lost_replica_warning(replace(site["a"], has_incomplete_copy=True), site.topology)
+    assert "-c rebuild -i a:3306" in finding and "-c untag -i a:3306 --tag incomplete-copy" in finding
+
+
 def test_a_master_with_an_incomplete_copy_is_reported_after_its_downtime_has_ended():
     site = Site()
     finding = lost_replica_warning(replace(site["m"], has_incomplete_copy=True), site.topology)
