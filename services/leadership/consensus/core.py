@@ -156,7 +156,7 @@ class Raft(LeaderElection):
     # Leadership
 
     def set_round_trip(self, seconds: float) -> None:
-        """Size the lease extension from the longest round-trip time to any member or managed server."""
+        """Size the lease extension from the longest recent round trip to any member or managed server."""
         self._extension = min(_EXTENSION_ROUND_TRIPS * seconds, self.timing.extension_max)
         self._extends_leases |= seconds > 0
 

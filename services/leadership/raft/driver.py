@@ -21,11 +21,12 @@ from services.host import round_trips
 from services.host.tasks import cancel_and_wait
 from services.host.timeouts import wait_for
 from services.leadership.consensus.core import Raft
-from services.leadership.consensus.messages import AppendEntries, InstallSnapshot, Message
+from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, Message
 from services.leadership.consensus.state import ConsensusError, Leadership, Ready, Role
 from services.leadership.raft.admission import AnnouncedStatus, original_cluster_id
 from services.leadership.raft.applier import Applier, StateMachine
 from services.leadership.raft.config import RaftConfig
+from services.leadership.raft.delays import Delays
 from services.leadership.raft.errors import StorageError
 from services.leadership.raft.member_changes import MemberChanges
 from services.leadership.raft.member_queries import QueryHandler
@@ -73,6 +74,7 @@ class Driver:
         self._peers = Peers(self._own, self._receive, answer)
         self._changes = MemberChanges(self._leading_core, self._peers, clock, self._wake.set)
         self._catching_up = CatchUpTracker()
+        self._delays = Delays(config.timing.heartbeat)
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> None:
@@ -240,7 +242,7 @@ class Driver:
             await self._check_cluster()
             if self._applier.blocked_reason:
                 self._avoid_leadership(core)
-            core.set_round_trip(round_trips.allowance(1))
+            self._size_lease(core)
             core.tick(self._clock())
             ready = core.ready()
             self._announce_status(core)
@@ -253,6 +255,13 @@ class Driver:
                 continue
             with contextlib.suppress(TimeoutError):
                 await wait_for(self._wake.wait(), max(0.001, core.wake_at() - self._clock()))
+
+    def _size_lease(self, core: Raft) -> None:
+        """A busy host delays messages as distance does."""
+        now = self._clock()
+        if core.role is Role.LEADER:
+            self._delays.note(now - core.wake_at(), now)
+        core.set_round_trip(round_trips.allowance(1) + self._delays.worst(now))
 
     def _on_superseded(self, member: str) -> None:
         self._superseded_by = member
@@ -348,6 +357,8 @@ class Driver:
             return  # replies would only accumulate until the write finishes
         if not self._storage.cluster and isinstance(message, AppendEntries | InstallSnapshot):
             self._storage.cluster = (self._peers.announced_status(sender) or AnnouncedStatus()).cluster
+        if isinstance(message, AppendEntries | AppendReply) and message.term == core.hard.term:
+            self._delays.note_heartbeat(message.term, now)
         try:
             core.step(sender, message, now)
             self._announce_status(core)

@@ -159,13 +159,15 @@ class RaftNode(Driver):
             replies.append(reply)
             return True
 
-        query, seconds = _REMOVE_QUERY + member.encode(), 2 * _YIELD_SECONDS
+        query, seconds = _REMOVE_QUERY + member.encode(), 3 * _YIELD_SECONDS
         await self._peers.queries.send({self.leader or ""}, query, seconds=seconds, on_reply=collect_reply)
         if replies != [_REMOVED]:
             raise RaftError(replies[0].decode() if replies else "no other member became leader: try again")
 
     async def _wait_for_leader_change(self, condition: Callable[[], bool]) -> None:
-        deadline = self._clock() + _YIELD_SECONDS + round_trips.allowance(6)
+        deadline = (
+            self._clock() + _YIELD_SECONDS + self.config.timing.extension_max + round_trips.allowance(2)
+        )
         while not condition() and self._clock() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(self.config.timing.heartbeat / 4)
 

@@ -86,6 +86,22 @@ async def test_a_paused_leader_has_no_lease_when_it_resumes(setup: RaftMembers) 
     await setup.until(lambda states: all(state["leader"] == successor.name for state in states), "state")
 
 
+async def test_a_leader_that_keeps_being_delayed_keeps_its_term(setup: RaftMembers) -> None:
+    leader = await setup.leader()
+    term, _, _ = await leader.ask("leadership")
+    for seconds in (0.25, 0.6, 1.5, 1.5):  # the first is within the shortest election timeout
+        leader.signal(signal.SIGSTOP)
+        await asyncio.sleep(seconds)
+        leader.signal(signal.SIGCONT)
+        await leader.ask("propose", str(seconds))
+        await asyncio.sleep(0.2)
+    assert (await leader.ask("leadership"))[0] == term
+    leader.signal(signal.SIGSTOP)
+    await setup.leader(besides=leader.name)
+    leader.signal(signal.SIGCONT)
+    assert await leader.ask("leadership") is None
+
+
 async def test_the_lease_of_a_partitioned_leader_ends_before_the_next_begins(tmp_path: Path) -> None:
     """All traffic to and from member A goes through proxies, which are then cut."""
     setup = RaftMembers(tmp_path)

@@ -150,7 +150,8 @@ async def test_errors_of_the_node_are_enveloped(
     node.fails_with = error
     reply = await http.get("/api/refresh/orders-1/3306")
     assert reply.status_code == 500
-    code = {"ErrorCode": "unconfirmed"} if isinstance(error, RequestUnconfirmedError) else {}
+    codes = {RequestUnconfirmedError: "unconfirmed", NotLeaderError: "not-leader"}
+    code = {"ErrorCode": codes[type(error)]} if type(error) in codes else {}
     assert reply.json() == {"Code": "ERROR", "Message": str(error), "Details": None, **code}
 
 

@@ -28,6 +28,7 @@ from services.model.records.cluster_record import ClusterRecord
 from services.model.records.departure import Departure, Position
 from services.model.records.durability_record import DurabilityRecord
 from services.model.records.exposure import Exposure
+from services.model.records.proxies import KnownProxy
 from services.model.records.replication_logins import LoginTest
 from services.model.reported_replica import DumpThread, ReportedReplica
 from services.model.scheduled_event import ScheduledEvent
@@ -58,6 +59,7 @@ _BY_TYPE: dict[object, st.SearchStrategy[object]] = {
     ).map(tuple),
     tuple[DumpThread, ...]: st.just(()),
     tuple[Exposure, ...]: st.just(()),
+    tuple[KnownProxy, ...]: st.just(()),
     LoginTest | None: st.none(),
     MemoryLoss | None: st.none(),
     str | None: st.none() | _TEXTS,

@@ -156,7 +156,7 @@ def test_by_hand_every_server_starts_read_only_and_only_the_master_waits_for_rep
     plan = plain_plan(goal)
     assert added_keys(plan) == {} and lines(plan, Action.REMOVE_OPTIONS) == []
     for name, value in {"m": "ON", "a": "OFF", "b": "OFF"}.items():
-        wanted = {"super_read_only = ON", f"rpl_semi_sync_source_enabled = {value}"}
+        wanted = {"super_read_only = ON", f"loose_rpl_semi_sync_source_enabled = {value}"}
         assert wanted <= set(lines(plan, Action.OPTIONS, name))
     assert "sync_relay_log" not in str(plan)
     assert "set-writeable" in plan[-1].text and "swap" in plan[-1].text
