@@ -5,6 +5,14 @@ check_version() { # RELEASE
     found=$(orchestray --version | sed 's/^orchestray //; s/+.*//')
     [ "$found" = "$1" ] || fail "this host has orchestray $found: install version $1, as on the other nodes"
 }
+check_origin() { # HOST: where setup runs. A host that is no node of this installation has other or outdated secrets
+    systemctl is-active --quiet orchestray || return 0
+    grep -q '"RaftEnabled": *true' $config ||
+        fail "a node of its own runs here, whose files setup on $1 would replace: run setup here, or stop that node"
+    members=$(orchestray raft status 2>/dev/null | awk '$1 ~ /:[0-9]+$/ { sub(/:[0-9]+$/, "", $1); print $1, $2 }')
+    ! echo "$members" | grep -q ' leader$' || echo "$members" | cut -d ' ' -f 1 | grep -qxF "$1" ||
+        fail "$1 is none of the running nodes ($(echo "$members" | cut -d ' ' -f 1 | xargs)): run setup on one of them, with these names"
+}
 check_configuration() { # with the staged files in place of the installed ones
     cp "$work/new$config" "$work/check.json"
     (cd "$work/new" && find . -type f) | while read -r file; do

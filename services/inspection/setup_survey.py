@@ -102,7 +102,8 @@ async def read_setup_plan(
         plan = replace(plan, risks=boot_risks(own, replicas, goal), notes=[*notes, *boot_notes(own, goal)])
     if own is None or plan.limit or not replicas or (master.missing_grant and not master.registered_replicas):
         again = SetupStep(Action.MANUAL, "run this check again, which can then see more")
-        return replace(plan, steps=[*steps, again] if steps else [])
+        alone = [own] if own is not None and not replicas else []
+        return replace(plan, steps=[*steps, again] if steps else [], servers=alone)
     return replace(
         plan,
         steps=[*steps, *plan_setup(own, replicas, goal), *await proxy_steps(own, servers, settings)],

@@ -33,8 +33,11 @@ class Weakness:
 
     def describe(self, settings: Settings) -> str:
         value = getattr(settings, self.key)
-        is_unset = isinstance(value, Secret) or value in ("", ())  # a weak secret is empty or derived
-        return f"{self.key}: is {'not set' if is_unset else json.dumps(value)}, so {self.allows}"
+        if isinstance(value, Secret):  # it is weak by being empty or derived, unless the fix removes it
+            state = "set" if self.fix.get(self.key) == "" else "not set"
+        else:
+            state = "not set" if value in ("", ()) else json.dumps(value)
+        return f"{self.key}: is {state}, so {self.allows}"
 
     @property
     def fix_line(self) -> str:
@@ -141,6 +144,9 @@ def _exposed_password(settings: Settings, servers: Collection[Instance]) -> Iter
             yield Weakness("MySQLOrchestratorUseMutualTLS", allows, {"MySQLOrchestratorUseMutualTLS": True})
         yield from _unverified_tls(settings, "MySQLOrchestrator")
         yield from _unverified_name(settings, "MySQLOrchestrator")
+    if settings.MySQLTopologySecondPassword.reveal():
+        allows = "a rotation is unfinished: if `setup` began it, run that for each cluster"
+        yield Weakness("MySQLTopologySecondPassword", allows, {"MySQLTopologySecondPassword": ""})
     if settings.AllowCleartextPasswords:
         allows = "any server can ask for the password in clear text"
         yield Weakness("AllowCleartextPasswords", allows, {"AllowCleartextPasswords": False})

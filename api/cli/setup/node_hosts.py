@@ -29,7 +29,7 @@ from services.host.lookups import is_own_host
 from services.model.addresses import is_plain_host
 from services.model.keys import InstanceKey
 from services.planning.setup.configuration import REBUILD_SCRIPT
-from services.planning.setup.host_scripts import HostFile, HostScript, node_script
+from services.planning.setup.host_scripts import HostFile, HostScript, node_checks, node_script
 from services.version import RELEASE
 
 _REPLY_SECONDS = 5.0
@@ -71,10 +71,20 @@ class NodeHosts:
             write_file(self._key_file, new_ssh_key(), mode=0o600)
         return ssh_public_key(self._key_file.read_bytes())
 
+    def checks(self, host: str) -> list[Sequence[str]]:
+        return node_checks(host, next(filter(is_own_host, self.hosts), "this host"), RELEASE)
+
+    def member_changes(self) -> tuple[list[str], list[str]]:
+        """Return the hosts that would join a running raft cluster, and those that would leave it."""
+        members = self._members() or self.hosts
+        return [one for one in self.hosts if one not in members], [
+            one for one in members if one not in self.hosts
+        ]
+
     def install(self, servers: Sequence[InstanceKey]) -> bool:
         """Return whether all nodes run with this host's files. ``servers`` are those of this cluster."""
         files, ssh = list(self._files()), self._ssh(servers)
-        scripts = {host: node_script(host, RELEASE, files, ssh) for host in self.hosts}
+        scripts = {host: node_script(host, self.checks(host), files, ssh) for host in self.hosts}
         if self._was_member:  # it may still have the former certificate
             wait_until(lambda: self._members() is not None, "this host's node", _READY_SECONDS)
         members = self._members()

@@ -65,7 +65,8 @@ def propose(
     has_scripts: bool,
 ) -> Proposal:
     """``has_scripts`` says whether the nodes' hosts get scripts."""
-    refuse_uncovered(found.master, found.servers)
+    own = settings_for(config.loaded().settings, found.cluster.name, alias)
+    refuse_uncovered(found.master, found.servers, is_set_up=own.DurabilityPolicy != "unmanaged")
     account, unanswered = NodeAccount(found, admin, config), list[str]()
     may_ask = has_terminal() and not options.dry_run
     plan = _read_plan(found, alias, account, config, options)

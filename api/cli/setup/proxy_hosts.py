@@ -73,7 +73,7 @@ class ProxyHosts:
         except ValueError as error:
             raise SetupError(
                 f"the proxies' routes cannot be written ({error}); to drop a cluster from them, delete its "
-                "HAProxyWriterPort"
+                "HAProxyWriterPort, and its sections on each proxy"
             ) from None
         hosts = {
             key.hostname

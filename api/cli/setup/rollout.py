@@ -6,6 +6,7 @@ needs a leader. A new CA is trusted everywhere before it signs, and TLS is requi
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum, auto
 from urllib.parse import quote
@@ -38,7 +39,6 @@ from services.model.plurals import name_list
 from services.planning.setup import costs
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 from services.planning.setup.refusals import WAIT_SECONDS
-from services.version import RELEASE
 
 _SETTLE_SECONDS = 60.0
 
@@ -93,7 +93,10 @@ class Rollout:
             hosts = [self.databases.host_of(server.instance) for server in (*proposal.plan.servers, *new)]
             is_root = '[ "$(id -u)" = 0 ] || fail "--via must lead to root, as in: ssh {host} sudo"'
             self.scripts.test_access((*hosts, *self._settings.HAProxyHosts), is_root)
-            self.scripts.test_access(self.nodes.hosts, f"{is_root}; check_version {RELEASE}")
+            for host in self.nodes.hosts:
+                self.scripts.test_access(
+                    [host], "\n".join((is_root, *map(shlex.join, self.nodes.checks(host))))
+                )
 
     def is_known(self, found: FoundCluster) -> bool:
         """Return whether this host's node monitors the cluster."""

@@ -69,7 +69,8 @@ class RaftElection:
 
     @property
     def last_error(self) -> str:
-        return self.node.state().error or self._error
+        state = self.node.state()
+        return state.error or (self._error if state.role is Role.LEADER else "")
 
     def leadership(self) -> Leadership | None:
         held = self.node.leadership()

@@ -56,6 +56,7 @@ SERVER_CERTIFICATES = (
     "for which setup asks on a master"
 )
 NEW_CA = "every client that verifies a node or a server needs the new ca.pem"
+MEMBERS = "the other nodes restart, one at a time"
 ROUTES = "if the routes change, the reload closes the connections through that HAProxy within 30 s"
 ROTATION = "each replica reconnects, which pauses a pair's commits for up to a second"
 MASTER_RESTART = (

@@ -82,9 +82,16 @@ def database_script(
     return HostScript(Role.DATABASE, host, files, calls, port)
 
 
-def node_script(host: str, release: str, files: Sequence[HostFile], ssh: Sequence[str]) -> HostScript:
+def node_checks(host: str, origin: str, release: str) -> list[Sequence[str]]:
+    """Return the calls that refuse a node's host. ``origin`` is the node on which setup runs."""
+    return [("check_version", release), *([] if host == origin else [("check_origin", origin)])]
+
+
+def node_script(
+    host: str, checks: Sequence[Sequence[str]], files: Sequence[HostFile], ssh: Sequence[str]
+) -> HostScript:
     """``ssh`` has the path of the key for rebuilds and then the database hosts, if there are rebuilds."""
-    calls = [("check_version", release), ("check_configuration",), *(file.installation for file in files)]
+    calls = [*checks, ("check_configuration",), *(file.installation for file in files)]
     calls += [("reach_servers", *ssh)] if ssh else []
     return HostScript(Role.NODE, host, files, [*calls, ("activate", *(file.path for file in files))])
 

@@ -31,10 +31,11 @@ class ReplicaFacts(Protocol):
     def source_logs(self, replica: Instance) -> set[str]: ...
 
 
-def refuse_uncovered(master: Instance, servers: Sequence[Instance]) -> None:
+def refuse_uncovered(master: Instance, servers: Sequence[Instance], *, is_set_up: bool = False) -> None:
+    """A pair that ``is_set_up`` and has lost a server needs setup most, to replace that."""
     if master.in_group:
         raise SetupError(f"{master.key} is in a replication group, which elects its own primary: {BY_HAND}")
-    if len(servers) == 1:
+    if len(servers) == 1 and not is_set_up:
         raise SetupError(
             f"{master.key} has no replica that can be read, so nothing could replace it: name its "
             "replicas on the command line, or add one (docs/start/servers.md)"

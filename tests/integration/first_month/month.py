@@ -163,6 +163,25 @@ class Month:
         self.type("orchestray check --strict")
         self.assert_well()
 
+    def replace_server_of_pair(self):
+        """Its disk is lost, so the pair is a single server meanwhile."""
+        docker("rm", "--force", "crm2")
+        self.type(f"orchestray -c forget -i crm2.{DOMAIN}:3306")
+        self.site.boot(crm2=self.site.flavour)
+        self.site.install_server("crm2")
+        self.type(f"orchestray setup crm1.{DOMAIN} {_VIA} --add-server crm2.{DOMAIN}")
+        self.assert_well()
+
+    def refuse_harm_to_the_proxy(self):
+        routes = self.site.app.output("cat /etc/haproxy/haproxy.cfg")
+        self.site.app.sh("systemd-run --unit=other socat TCP-LISTEN:3339 STDOUT")
+        command = f"orchestray setup crm1.{DOMAIN} {_VIA} --port"
+        assert "another program listens on the port 3339" in self.type(f"{command} 3336", 1)
+        self.site.app.sh("sed -i 's/^listen crm-writer/listen hr-writer/' /etc/haproxy/haproxy.cfg")
+        assert "would lose the routes of hr" in self.type(f"{command} 3316", 1)
+        self.site.app.sh("sed -i 's/^listen hr-writer/listen crm-writer/' /etc/haproxy/haproxy.cfg")
+        assert self.site.app.output("cat /etc/haproxy/haproxy.cfg") == routes
+
     def rotate_passwords(self):
         def secrets():
             return dict(
@@ -172,6 +191,7 @@ class Month:
         before = secrets()
         assert "still have the old password" in self.setup("--rotate-passwords", 3)
         self.assert_well()
+        assert "a rotation is unfinished" in self.type("orchestray check --strict", 1)
         self.type(f"orchestray setup crm1.{DOMAIN} {_VIA}")
         after = secrets()
         assert not [name for name in after if name.endswith(("_OLD", "_NEXT", "_OLD_PASSWORD"))]
@@ -190,6 +210,8 @@ class Month:
         self.setup(f"--nodes {','.join(self.nodes)}")
         members = json.loads(self.desk.output("orchestray raft status --json"))["Members"]
         assert [row["Address"].partition(":")[0] for row in members] == self.nodes
+        status, output = Host(gone).type(f"orchestray setup db1.{DOMAIN} {_VIA}", self.answers)
+        assert status == 1 and "is none of the running nodes" in output and "Nothing was changed" in output
         self.assert_well()
 
     def replace_authority(self):

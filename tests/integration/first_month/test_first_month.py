@@ -31,6 +31,8 @@ def test_a_site_reaches_production_in_five_commands_and_loses_no_edit_in_its_fir
         month.patch()
         month.add_server()
         month.add_cluster()
+        month.replace_server_of_pair()
+        month.refuse_harm_to_the_proxy()
         month.rotate_passwords()
         month.replace_node()
         month.replace_authority()

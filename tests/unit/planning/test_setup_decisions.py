@@ -88,6 +88,7 @@ def test_only_the_kinds_of_a_replicas_own_statements_count():
 )
 def test_a_cluster_that_setup_does_not_cover_is_refused(servers, cause):
     refuse_uncovered(master(), [master(), replica("a")])
+    refuse_uncovered(master(), [master()], is_set_up=True)
     with pytest.raises(SetupError, match=cause):
         refuse_uncovered(servers[0], servers)
 
