@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from functools import cached_property
 from urllib.parse import quote
 
 from api.cli.client.following import send_to_leader
@@ -42,9 +43,15 @@ class Rotation:
         self, proposal: Proposal, admin: Administrator, config: ConfigFile, note: Callable[[str], None]
     ) -> None:
         self._proposal, self._admin, self._config, self._note = proposal, admin, config, note
-        self._found, self._account = proposal.found, ReplicationAccount(proposal.found, admin)
+        self._found = proposal.found
         self._replicas = [server for server in proposal.found.servers if server is not proposal.found.master]
         self._variable = config.replication_variable(proposal.alias)
+
+    @cached_property
+    def _account(self) -> ReplicationAccount:
+        if not self._replicas:
+            raise SetupError(f"{self._found.master.key} has no replica: add one before you rotate passwords")
+        return ReplicationAccount(self._found, self._admin)
 
     @property
     def is_under_way(self) -> bool:
