@@ -189,6 +189,7 @@ class Month:
             )
 
         before = secrets()
+        self.type(f"orchestray -c rebuild -i db4.{DOMAIN}:3306 --confirm")  # the rotation must wait for it
         assert "still have the old password" in self.setup("--rotate-passwords", 3)
         self.assert_well()
         assert "a rotation is unfinished" in self.type("orchestray check --strict", 1)
