@@ -9,7 +9,7 @@ import ssl
 import pytest
 import yaml
 
-from api.cli.certificates import write_certificates
+from api.cli.setup.authority import Authority
 from services.version import RELEASE
 from tests.integration.deployment.containers import (
     BASE_IMAGE,
@@ -116,7 +116,7 @@ def test_a_pod_serves_without_a_majority_and_can_be_recovered_alone(tmp_path):
     settings = json.loads(manifests["ConfigMap"]["data"]["orchestray.conf.json"])
     tmp_path.chmod(0o755)
     (tls := tmp_path / "tls").mkdir(0o755)
-    write_certificates(tls, settings["RaftNodes"])
+    Authority(tls).renew_node(settings["RaftNodes"])
     (tls / "node.key").chmod(0o644)  # in place of fsGroup
     unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # like the kubelet
     unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from api.cli.certificates import write_certificates
+from api.cli.setup.authority import Authority
 from services.host.ports import free_port
 from services.host.processes import Process
 from tests.support.folders import short_directory
@@ -42,7 +42,7 @@ class RayCluster(Node):
         self.token = secrets.token_hex(32)
         (etc / "ray-token").write_text(self.token)
         subnet = address.rpartition(".")[0]
-        write_certificates(etc, (f"{subnet}.{number}" for number in range(1, 255)))
+        Authority(etc).renew_node([f"{subnet}.{number}" for number in range(1, 255)])
         shutil.copy(self.config, etc / "orchestray.conf.json")
         self._paths = {
             "/opt/orchestray/bin": _BIN,
