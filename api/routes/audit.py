@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from starlette.responses import Response
 
@@ -29,18 +29,23 @@ from services.host.times import add_seconds, utc_now
 from services.model.keys import InstanceKey
 from services.model.records.recoveries import Recovery
 from services.store.recoveries import RecoveryFilter
+from services.store.rows import PAGE_SIZE
+from services.views.active_recoveries import active_recoveries, post_processing
 
 reads = read_router()
 
 _RECOVERIES = Bare(list[TopologyRecovery])
-_UNACKNOWLEDGED = {"unacknowledged": Parameter("true: list only unacknowledged recoveries")}
+_FILTERS = {
+    "unacknowledged": Parameter("true: list only unacknowledged recoveries"),
+    "activeOnly": Parameter("true: list only recoveries that are running, or whose post hooks are"),
+}
 
 _RECENT_SECONDS = 300.0
 _RECENT_PAGES = 10
 """The number of pages searched for recent recoveries. It is enough unless entire sites fail."""
 
 
-@route(reads, "audit-recovery", "audit-recovery/:page", reply=_RECOVERIES, query=_UNACKNOWLEDGED)
+@route(reads, "audit-recovery", "audit-recovery/:page", reply=_RECOVERIES, query=_FILTERS)
 async def recoveries(call: ToCall) -> Response:
     """List recoveries, newest first."""
     return await _recovery_page(call, RecoveryFilter(unacknowledged=call.flag("unacknowledged")))
@@ -63,7 +68,7 @@ async def recovery_by_uid(call: ToCall, uid: str) -> Response:
     "audit-recovery/cluster/:cluster_name",
     "audit-recovery/cluster/:cluster_name/:page",
     reply=_RECOVERIES,
-    query=_UNACKNOWLEDGED,
+    query=_FILTERS,
 )
 async def recoveries_of_cluster(call: ToCall, cluster_name: str) -> Response:
     """List the recoveries of a cluster, newest first."""
@@ -76,7 +81,7 @@ async def recoveries_of_cluster(call: ToCall, cluster_name: str) -> Response:
     "audit-recovery/alias/:alias",
     "audit-recovery/alias/:alias/:page",
     reply=_RECOVERIES,
-    query=_UNACKNOWLEDGED,
+    query=_FILTERS,
 )
 async def recoveries_of_alias(call: ToCall, alias: str) -> Response:
     """List the recoveries of the cluster with this alias, newest first."""
@@ -113,12 +118,20 @@ async def detections_of_alias(call: ToCall, alias: str) -> Response:
     return await _detections_page(call, cluster_alias=alias)
 
 
+@route(reads, "all-active-recoveries", reply=_RECOVERIES)
+async def all_active_recoveries(call: ToCall) -> Response:
+    """List the recoveries that are running, or whose post hooks are."""
+    return await _reply(call, await active_recoveries(call.node.store, call.settings, RecoveryFilter()))
+
+
 @route(reads, "active-cluster-recovery/:cluster_name", reply=_RECOVERIES)
-async def active_recoveries(call: ToCall, cluster_name: str) -> Response:
-    """List the running recoveries of a cluster."""
-    criteria = RecoveryFilter(cluster_name=cluster_name)
-    records = await call.node.store.recoveries.page(criteria, now=utc_now())
-    return json_reply([recovery_to_wire(recovery) for recovery in records if recovery.is_running])
+async def active_recoveries_of_cluster(call: ToCall, cluster_name: str) -> Response:
+    """List the active recoveries of a cluster, by its name before or after the failover."""
+    active = await active_recoveries(call.node.store, call.settings, RecoveryFilter())
+    return await _reply(
+        call,
+        [one for one in active if cluster_name in (one.analysis_entry.cluster_name, str(one.successor_key))],
+    )
 
 
 @route(reads, "recently-active-cluster-recovery/:cluster_name", reply=_RECOVERIES)
@@ -174,9 +187,16 @@ async def changelog(call: ToCall) -> Response:
 
 
 async def _recovery_page(call: Call, criteria: RecoveryFilter) -> Response:
-    page = call.page(call.param("page"))
-    records = await call.node.store.recoveries.page(criteria, page=page, now=utc_now())
-    return json_reply([recovery_to_wire(recovery) for recovery in records])
+    store, page = call.node.store, call.page(call.param("page"))
+    if call.flag("activeOnly"):
+        active = await active_recoveries(store, call.settings, criteria)
+        return await _reply(call, active[max(page, 0) * PAGE_SIZE :][:PAGE_SIZE])
+    return await _reply(call, await store.recoveries.page(criteria, page=page, now=utc_now()))
+
+
+async def _reply(call: Call, found: Sequence[Recovery]) -> Response:
+    pending = await post_processing(call.node.store, found)
+    return json_reply([recovery_to_wire(one, is_pending=one.uid in pending) for one in found])
 
 
 async def _detections_page(
@@ -198,10 +218,8 @@ async def _recently_ended(call: Call, criteria: RecoveryFilter, keep: Callable[[
     for page in range(_RECENT_PAGES):
         recoveries = await call.node.store.recoveries.page(criteria, page=page, now=now)
         recent += [
-            recovery_to_wire(recovery)
-            for recovery in recoveries
-            if keep(recovery) and recovery.recovery_end_timestamp >= since
+            recovery for recovery in recoveries if keep(recovery) and recovery.recovery_end_timestamp >= since
         ]
         if not recoveries:
             break
-    return json_reply(recent)
+    return await _reply(call, recent)

@@ -13,9 +13,10 @@ from api.replies import JsonText, json_reply
 from api.routes.call import BadRequestError, ToCall
 from api.routes.descriptions import Bare, Enveloped, Parameter, list_of
 from api.routes.routing import change_router, read_router, route
+from api.wire.channels import CHANNELS
 from api.wire.codecs import key_to_wire
 from api.wire.instances import INSTANCE_TYPE
-from api.wire.json_types import Key
+from api.wire.json_types import Key, ReplicationChannel
 from services.config import Settings, endpoint_matches
 from services.host.lookups import Lookups
 from services.host.timeouts import wait_for
@@ -49,6 +50,12 @@ async def all_instances(call: ToCall) -> Response:
 async def instance(call: ToCall, host: str, port: str) -> Response:
     """Return one instance."""
     return json_reply(call.instance(call.server(host, port)))
+
+
+@route(reads, "instance-channels/:host/:port", reply=Bare(list[ReplicationChannel]))
+async def instance_channels(call: ToCall, host: str, port: str) -> Response:
+    """List the replication channels of an instance."""
+    return json_reply(CHANNELS.encode(call.server(host, port).channels))
 
 
 @route(reads, "instance-replicas/:host/:port", reply=Bare(list_of(INSTANCE_TYPE)))

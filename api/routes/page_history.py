@@ -14,6 +14,7 @@ from services.host.times import add_seconds, utc_now, validate_timestamp
 from services.store.history import HistoryFilter
 from services.store.recoveries import RecoveryFilter
 from services.store.rows import PAGE_SIZE
+from services.views.active_recoveries import active_recoveries
 from services.views.history import KINDS, build_history_filter, build_history_page
 from services.views.nodes import describe_nodes, terms_from_audit
 from services.views.targets import list_move_targets
@@ -50,6 +51,7 @@ async def targets(call: ToCall, host: str, port: str) -> Response:
     query={
         "page": Parameter("page number, starting at 0", {"type": "integer", "minimum": 0}),
         "cluster": Parameter("cluster name, alias or id"),
+        "activeOnly": Parameter("true: list all recoveries that are running, or whose post hooks are"),
     },
 )
 async def recoveries(call: ToCall) -> Response:
@@ -57,9 +59,15 @@ async def recoveries(call: ToCall) -> Response:
     hint = call.query("cluster")
     criteria = RecoveryFilter(cluster_id=call.cluster(hint).id) if hint else RecoveryFilter()
     store, names = call.node.store, (await call.api.overviews.of(call.node)).names
-    records = await store.recoveries.page(criteria, page=call.page(call.query("page")), now=utc_now())
+    records = await (
+        active_recoveries(store, call.settings, criteria)
+        if (is_active_only := call.flag("activeOnly"))
+        else store.recoveries.page(criteria, page=call.page(call.query("page")), now=utc_now())
+    )
     lines = [await call.api.recovery_lines.of(store, record, call.topology, names) for record in records]
-    return json_reply({"Recoveries": dataclass_to_wire(lines), "IsLast": len(records) < PAGE_SIZE})
+    return json_reply(
+        {"Recoveries": dataclass_to_wire(lines), "IsLast": is_active_only or len(records) < PAGE_SIZE}
+    )
 
 
 @route(

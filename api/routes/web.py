@@ -45,6 +45,8 @@ async def view(call: ToCall) -> Response:
     target = redirect_target(path)
     if target.startswith(RECOVERY_BY_ID):
         target = await _recovery_url(call, target.removeprefix(RECOVERY_BY_ID))
+    if target.startswith("recoveries") and call.flag("activeOnly"):
+        target += f"{'&' if '?' in target else '?'}activeOnly=true"
     if target:
         return _redirect(call, target)
     return not_found() if path.endswith(_STATIC_SUFFIXES) else page_reply(call.api.url_prefix)

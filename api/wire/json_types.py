@@ -101,6 +101,8 @@ class TopologyRecovery(TypedDict):
     RelatedRecoveryId: int
     Type: str
     RecoveryType: str
+    PostProcessingPending: bool
+    """Whether it is running, or one of its post hooks is, also in the background."""
 
 
 class Takeover(TopologyRecovery, total=False):

@@ -20,7 +20,7 @@ from services.model.records.recoveries import (
 )
 
 
-def recovery_to_wire(recovery: Recovery) -> json_types.TopologyRecovery:
+def recovery_to_wire(recovery: Recovery, *, is_pending: bool = False) -> json_types.TopologyRecovery:
     return {
         "Id": recovery.id,
         "UID": recovery.uid,
@@ -45,6 +45,7 @@ def recovery_to_wire(recovery: Recovery) -> json_types.TopologyRecovery:
         "RelatedRecoveryId": 0,
         "Type": "",
         "RecoveryType": "NotMasterRecovery",
+        "PostProcessingPending": is_pending,
     }
 
 
@@ -75,6 +76,7 @@ def detection_to_wire(detection: FailureDetection) -> json_types.TopologyRecover
         "RelatedRecoveryId": detection.related_recovery_id,
         "Type": "",
         "RecoveryType": "",
+        "PostProcessingPending": False,
     }
 
 

@@ -106,6 +106,15 @@ def _waiters_text(f: Facts) -> str:
     return "" if f.stuck is None else pluralize(f.stuck.sessions, "connection waits", "connections wait")
 
 
+def _full_disk_advice(f: Facts) -> Advice:
+    return Advice(
+        f"{_waiters_text(f)} in COMMIT",
+        "free space on the disk of its binary logs, and its commits continue within a minute; if you "
+        "cannot, replace it: ",
+        Command("force-master-failover", f.instance.key),
+    )
+
+
 def _acknowledgement_advice(f: Facts) -> Advice:
     waiting = f"{_waiters_text(f)} for a semi-sync replica"
     disable = Prose("commit unprotected: ", Command("disable-semi-sync-master", f.instance.key))
@@ -141,17 +150,17 @@ _STUCK = Problem(
     recovery=RecoveryKind.LIVING_MASTER,
 )
 
+_FULL_DISK = replace(
+    _STUCK,
+    condition=lambda f: _is_stuck(f, WaitCause.SERVER) and f.stuck is not None and f.stuck.is_disk_full,
+    description="The master's disk is full, so its commits hang",
+    # Only MariaDB reports this. It counts the transactions that it could not write, so no replica can catch
+    # up. Killing their sessions would tear its binary log, and break the replicas.
+    recovery=RecoveryKind.NONE,
+)
+
 _RULES = (
-    _Rule(
-        replace(
-            _STUCK,
-            condition=lambda f: (
-                _is_stuck(f, WaitCause.SERVER) and f.stuck is not None and f.stuck.is_disk_full
-            ),
-            description="The master's disk is full, so its commits hang",
-        ),
-        lambda f: Advice(f"{_waiters_text(f)} in COMMIT", "free space on the disk of its binary logs"),
-    ),
+    _Rule(_FULL_DISK, _full_disk_advice),
     _Rule(
         _STUCK,
         lambda f: Advice(

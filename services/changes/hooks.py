@@ -41,6 +41,9 @@ from services.store.store import Store
 
 POST_HOOKS_KIND = "post-hooks"
 """The kind of the journal entries that record the intent to run post-recovery hooks, and their outcome."""
+_BACKGROUND_HOOKS_KIND = "background-hooks"
+"""The same for those that outlast the others. A later term does not run them again."""
+HOOK_KINDS = (POST_HOOKS_KIND, _BACKGROUND_HOOKS_KIND)
 
 _AFTER_FAILOVER = (HookKind.POST_MASTER_FAILOVER, HookKind.POST_FAILOVER)
 _AFTER_TAKEOVER = (*_AFTER_FAILOVER, HookKind.POST_GRACEFUL_TAKEOVER)
@@ -217,7 +220,7 @@ class RecoveryHooks:
         """Use ``policy`` to look up the hook settings by cluster name and alias."""
         self._store = store
         self._policy = policy
-        self._background = TaskSet()
+        self._background, self._awaiting = TaskSet(), TaskSet()
         self._event = event
         self._cluster_locks: dict[str, asyncio.Lock] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
@@ -277,26 +280,47 @@ class RecoveryHooks:
         self, recovery: Recovery, facts: HookContext, term: int, note: Report, ended: asyncio.Event | None
     ) -> None:
         lock = self._cluster_locks.setdefault(recovery.analysis_entry.cluster_id, asyncio.Lock())
+        runner = self._runner_for(facts)
         async with lock:
             failures: list[str] = []
             for kind in _post_hook_kinds(facts, succeeded=bool(facts.successor_host)):
-                failures += await self._runner_for(facts).run(kind, facts, note, to_the_end=True)
+                failures += await runner.run(kind, facts, note, to_the_end=True)
             key = InstanceKey(facts.failed_host, facts.failed_port)
             for failure in failures:
                 self._event("hook", f"{failure} (failure of {key})", key, facts.failure_cluster)
-            if failures and facts.successor_host and self._runner_for(facts).fails_recovery:
+            if failures and facts.successor_host and runner.fails_recovery:
                 if ended is not None:
                     await ended.wait()
                 with contextlib.suppress(StoreError):  # the failures were also reported as events
                     await self._store.recoveries.fail(recovery.uid, tuple(failures), term=term)
+        done = self._entry(recovery, facts, term, JournalPhase.DONE)
+        rest = replace(done, kind=_BACKGROUND_HOOKS_KIND, detail="")
+        intents = [replace(rest, phase=JournalPhase.INTENT)] if runner.in_background else []
         with contextlib.suppress(StoreError):  # at worst, the hooks run a second time
-            await self._store.journal.write(self._entry(recovery, facts, term, JournalPhase.DONE))
+            await self._store.journal.write(*intents, done)
+        if intents:
+            self._awaiting.start(self._journal_after(runner.in_background, rest))
+
+    async def _journal_after(self, hooks: Sequence[asyncio.Task[str]], entry: JournalEntry) -> None:
+        await asyncio.wait(hooks)
+        with contextlib.suppress(StoreError):  # the next term closes the intent
+            await self._store.journal.write(replace(entry, at=utc_now()))
 
     async def catch_up(self, term: int) -> None:
         """Run the hooks that an earlier term or process left unfinished, once per term. Raises StoreError."""
         if term == self._caught_up_term:
             return
         unfinished = await self._store.journal.unfinished(POST_HOOKS_KIND)
+        abandoned = (
+            item.journal[-1] for item in await self._store.journal.unfinished(_BACKGROUND_HOOKS_KIND)
+        )
+        await self._store.journal.write(
+            *(
+                replace(entry, term=term, phase=JournalPhase.FAILED)
+                for entry in abandoned
+                if entry.term < term
+            )
+        )
         self._caught_up_term = term
         newest = {pending.recovery.analysis_entry.cluster_id: pending for pending in unfinished}
         for pending in unfinished:
@@ -330,7 +354,7 @@ class RecoveryHooks:
 
     async def stop(self) -> None:
         """Cancel the running hooks. The next term runs them again."""
-        tasks = list(self._running.values())
+        tasks = [*self._running.values(), *self._awaiting]
         for task in tasks:
             task.cancel()
         if tasks:

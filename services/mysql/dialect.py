@@ -266,6 +266,20 @@ class Dialect:
         )
         return self._for_channel(verb, f" {to} {', '.join(stated)}")
 
+    @property
+    def sync_of_changes(self) -> tuple[str, ...]:
+        """Return the statements that begin and end the syncing of each CHANGE, or none if it is the rule.
+
+        MariaDB otherwise syncs a new source only when the IO thread stops, which would pause commits.
+        """
+        if not self.mariadb:
+            return ()
+        names = ("sync_master_info", "sync_relay_log_info")
+        return (
+            "SET " + ", ".join(f"@orchestray_{name} = @@global.{name}, GLOBAL {name} = 1" for name in names),
+            "SET " + ", ".join(f"GLOBAL {name} = @orchestray_{name}" for name in names),
+        )
+
     def _supports(self, name: str) -> bool:
         option = CHANNEL_OPTIONS.get(name)
         return option is None or self.since >= (option.mariadb if self.mariadb else option.mysql)

@@ -98,6 +98,23 @@ class JournalStore(StorePart):
         """Return all unfinished recoveries with their journals, oldest first, from one snapshot."""
         return await self._database.read(read_open_recoveries)
 
+    async def without_outcome(
+        self, kinds: Sequence[str], uids: Sequence[str] | None = None
+    ) -> frozenset[str]:
+        """Return which of these recoveries, or of all, have an open intent of these kinds."""
+        journal = RECOVERY_JOURNAL
+        statement = select(journal.c.recovery_uid, journal.c.kind, journal.c.phase).where(
+            journal.c.kind.in_(kinds)
+        )
+        if uids is not None:
+            statement = statement.where(journal.c.recovery_uid.in_(uids))
+        phases = dict(
+            await self._read_rows(
+                statement.order_by(journal.c.id), lambda row: ((row.recovery_uid, row.kind), row.phase)
+            )
+        )
+        return frozenset(uid for (uid, _), phase in phases.items() if phase == JournalPhase.INTENT.value)
+
     async def unfinished(self, kind: str) -> tuple[OpenRecovery, ...]:
         """Return the finished recoveries whose journal has an intent of the given kind but no outcome.
 

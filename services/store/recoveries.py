@@ -11,7 +11,7 @@ ends. A recovery that was refused, was voided or failed does not block.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from sqlalchemy import ColumnElement, Connection, Table, and_, bindparam, delete, or_, select, update
@@ -188,6 +188,14 @@ class RecoveryStore(StorePart):
     async def page(self, which: RecoveryFilter = _ALL, *, page: int = 0, now: str) -> tuple[Recovery, ...]:
         """Return PAGE_SIZE recoveries, newest first. Pages start at 0, and ``is_active`` is as of ``now``."""
         statement = paged(RECOVERIES, page).where(*which.conditions())
+        return await self._read_rows(statement, lambda row: recovery_of(row, now))
+
+    async def running_or(
+        self, uids: Collection[str], which: RecoveryFilter, now: str
+    ) -> tuple[Recovery, ...]:
+        """Return the recoveries that are running or have one of these uids, newest first."""
+        wanted = or_(RECOVERIES.c.active_slot.is_not(None), RECOVERIES.c.uid.in_(sorted(uids)))
+        statement = select(RECOVERIES).where(wanted, *which.conditions()).order_by(RECOVERIES.c.id.desc())
         return await self._read_rows(statement, lambda row: recovery_of(row, now))
 
     async def uids_beginning(self, text: str, *, limit: int) -> tuple[str, ...]:

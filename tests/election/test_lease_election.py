@@ -78,10 +78,10 @@ async def test_only_a_late_renewal_reads_the_lease_first(
     a = make_election(store, clock)
     await a.step()
     monkeypatch.setattr(store.database, "apart", refusing_reads)
-    clock.now = 102.9
+    clock.now = 102.0
     await a.step()
-    assert (a.leadership(), a.last_error) == (Leadership(term=1, deadline=105.9), "")
-    clock.now = 105.9
+    assert (a.leadership(), a.last_error) == (Leadership(term=1, deadline=105.0), "")
+    clock.now = 105.0
     await a.step()
     assert (a.leadership(), a.last_error) == (None, "read")
 
@@ -343,3 +343,23 @@ async def test_a_late_reply_to_a_renewal_does_not_restore_leadership_that_was_gi
     answered.set()
     await renewing
     assert a.leadership() is None, "not even until its next step"
+
+
+async def test_a_late_renewal_lengthens_the_lease_for_a_while_and_other_nodes_wait_for_it(store, clock):
+    a, b = make_election(store, clock, "a"), make_election(store, clock, "b")
+    await a.step()
+    clock.now = 103.5
+    await a.step()
+    await b.step()
+    assert a.leadership() == Leadership(term=1, deadline=111.5)
+    clock.now = 111.4
+    await b.step()
+    assert (a.leadership().term, b.leadership()) == (1, None)
+
+    deadlines = []
+    for _ in range(45):
+        await a.step()
+        deadlines.append(a.leadership().deadline)
+        clock.now += 1
+    assert deadlines == sorted(deadlines), "the others would not wait for a deadline that has been given up"
+    assert deadlines[0] == pytest.approx(111.4 + 9) and deadlines[-1] == pytest.approx(clock.now + 2)

@@ -20,7 +20,7 @@ from services.store.errors import StoreTimeoutError, StoreUnavailableError
 from services.store.schema import METADATA
 
 LENGTH, RENEW = 3.0, 1.0
-EVENTS = 6000
+EVENTS = 9000
 SPEEDS = (0.97, 1.0, 1.03)  # the takeover factor of 1.1 covers clock rates that differ by under 10%
 
 
@@ -85,7 +85,8 @@ class SimulatedNode:
 
     def resume(self) -> None:
         if self.simulation.random.random() < 0.01:
-            self.paused_until = self.simulation.now + self.simulation.random.uniform(0, 3 * LENGTH)
+            longest = self.simulation.random.choice((3, 9)) * LENGTH  # also longer than an extended lease
+            self.paused_until = self.simulation.now + self.simulation.random.uniform(0, longest)
         if self.simulation.now >= self.paused_until:
             self.task.send(None)
 

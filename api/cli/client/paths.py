@@ -19,6 +19,7 @@ _READ_ONLY_ROUTES = frozenset(
     | {"audit", "audit-failure-detection", "audit-recovery", "audit-recovery-steps", "blocked-recoveries"}
     | {"bulk-promotion-rules", "cluster-pool-instances", "heuristic-cluster-pool-lag", "in-maintenance"}
     | {"clusters", "events", "health", "hostname-resolve-cache", "leader-check", "maintenance", "problems"}
+    | {"active-cluster-recovery", "all-active-recoveries", "instance-channels"}
 )
 
 

@@ -10,21 +10,22 @@ const HEAD = ['When', 'Cluster', 'What happened', 'No writes', 'Lost', 'Acknowle
 
 /** @param {{ query: URLSearchParams }} props */
 export function Recoveries({ query }) {
-  const cluster = query.get('cluster') || '';
+  const cluster = query.get('cluster') || '', active = query.get('activeOnly') === 'true';
   const seq = useStore((state) => state.seq), open = useStore((state) => state.standing?.CountUnacknowledged);
   const [pages, setPages] = useState(1);
   useTitle('Recoveries');
-  return html`<div class="sheet"><header class="head"><h1>Recoveries</h1>${cluster && html`<${Link} class="pick" to="recoveries" title="Show all clusters">of ${cluster} ×</${Link}>`}</header><div class="page">
+  return html`<div class="sheet"><header class="head"><h1>Recoveries</h1>${cluster && html`<${Link} class="pick" to="recoveries" title="Show all clusters">of ${cluster} ×</${Link}>`}${active && html`<${Link} class="pick" to="recoveries" title="Show all recoveries">only active ×</${Link}>`}</header><div class="page">
     <div role="table" class="table recoveries" aria-label="Recoveries"><div role="rowgroup"><div role="row" class="row head">${HEAD.map((text) => html`<div role="columnheader">${text}</div>`)}</div></div>
-      ${Array.from({ length: pages }, (_page, i) => html`<${Page} key=${`${cluster}/${i}`} page=${i} cluster=${cluster} fresh=${`${seq}/${open}`} more=${i === pages - 1 ? () => setPages(pages + 1) : null} />`)}</div></div></div>`;
+      ${Array.from({ length: pages }, (_page, i) => html`<${Page} key=${`${cluster}/${active}/${i}`} page=${i} cluster=${cluster} active=${active} fresh=${`${seq}/${open}`} more=${i === pages - 1 ? () => setPages(pages + 1) : null} />`)}</div></div></div>`;
 }
 
-/** @param {{ page: number, cluster: string, fresh: string, more: (() => void) | null }} props */
-function Page({ page, cluster, fresh, more }) {
-  const { value, error, again } = useReading(`v2/recoveries?page=${page}${cluster ? `&cluster=${encodeURIComponent(cluster)}` : ''}`, { fresh });
+/** @param {{ page: number, cluster: string, active: boolean, fresh: string, more: (() => void) | null }} props */
+function Page({ page, cluster, active, fresh, more }) {
+  const { value, error, again } = useReading(`v2/recoveries?page=${page}${cluster ? `&cluster=${encodeURIComponent(cluster)}` : ''}${active ? '&activeOnly=true' : ''}`, { fresh });
   if (error && !value) return html`<${Failed} error=${error} again=${again} />`;
   if (!value) return html`<${Waiting} rows=${5} />`;
   const found = /** @type {RecoveryLine[]} */ (value.Recoveries);
+  if (!found.length && active) return html`<${Empty}>No recovery${cluster && ` of ${cluster}`} is active.</${Empty}>`;
   if (!found.length && !page) return html`<${Empty}>No master${cluster && ` of ${cluster}`} has been replaced yet.</${Empty}>`;
   return html`<div role="rowgroup">${found.map((one) => html`<${Row} key=${one.UID} one=${one} />`)}</div>${more && !value.IsLast && html`<p class="empty"><button class="link" onClick=${more}>Show older</button></p>`}`;
 }

@@ -20,7 +20,7 @@ from services.mysql.channels.channel_options import CHANNEL_OPTIONS, parse_chann
 from services.mysql.channels.replica_status import NO_STATUS, ReplicaStatus, select_status
 from services.mysql.connection import Row
 from services.mysql.dialect import modern_columns
-from services.mysql.errors import StatementError, secret_statement
+from services.mysql.errors import MySQLError, StatementError, secret_statement
 from services.mysql.literals import quoted_file, quoted_text
 from services.mysql.protocol.column_values import flag
 from services.mysql.session import FencedSession
@@ -117,11 +117,19 @@ async def change_source(
 async def change_channel(
     step: Step, session: FencedSession, options: Mapping[str, str], *, then: Sequence[str] = ()
 ) -> None:
-    change = session.dialect.change_options(options)
+    """Change the channel so that the change survives a power cut."""
+    change, sync = session.dialect.change_options(options), session.dialect.sync_of_changes
+    begin, end = sync[:1], sync[1:]
     if "PASSWORD" in options:
         session.require_privacy()
-    with secret_statement() if "PASSWORD" in options else contextlib.nullcontext():
-        await session.act(change, *then, step=str(step.number))
+    try:
+        with secret_statement() if "PASSWORD" in options else contextlib.nullcontext():
+            await session.act(*begin, change, *end, *then, step=str(step.number))
+    except StatementError:
+        if end:
+            with contextlib.suppress(MySQLError):  # further syncs do no harm
+                await session.act(*end, step=str(step.number))
+        raise
 
 
 def at_position(file: object, position: int | str) -> dict[str, str]:

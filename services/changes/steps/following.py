@@ -8,6 +8,7 @@ from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
 from services.changes.steps.actions import implements
 from services.changes.steps.channel_settings import at_position, change_source, read_channel
+from services.changes.steps.channel_tls import cleared_leftovers
 from services.changes.steps.gap_check import check_past_gap, without_source_history
 from services.changes.steps.moving import wait_until_source_has
 from services.changes.steps.pointing import wait_receiving
@@ -97,9 +98,9 @@ async def _create_channel(step: Step, env: Environment, model: InstanceKey) -> N
         await set_semi_sync_replica(step, session)
     options = {**template.options, **await _start_options(step, env, session), **template.account.options}
     key = public_key_options(session, options)  # the new source may not have cached the password yet
-    await change_source(
-        step, session, await source_endpoint(step, env), options | key, then=[session.dialect.start_replica]
-    )
+    known, source = await read_channel(session), await source_endpoint(step, env)
+    options = cleared_leftovers(template.options, known.connection_options) | options | key
+    await change_source(step, session, source, options, known=known, then=[session.dialect.start_replica])
     if key:
         await report_key_request(step, env, session)
 

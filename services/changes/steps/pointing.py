@@ -19,6 +19,7 @@ from services.changes.steps.channel_settings import (
     read_channel,
     start_statements,
 )
+from services.changes.steps.channel_tls import retry_with_own_paths
 from services.changes.steps.draining import wait_executed
 from services.changes.steps.gap_check import check_past_gap, unlogged_on_source
 from services.changes.steps.public_key import public_key_options, report_key_request, retry_with_public_key
@@ -167,7 +168,9 @@ async def wait_receiving(step: Step, env: Environment, session: FencedSession) -
         is_shown_early = session.dialect.mariadb or not channel.uses_gtid
         if now - since >= (_STEADY_SECONDS if is_shown_early else 0.0):
             return
-        if await retry_with_public_key(step, env, session, channel):
+        if await retry_with_public_key(step, env, session, channel) or await retry_with_own_paths(
+            step, env, session, channel
+        ):
             deadline = time.monotonic() + env.timing.connect_replica
             continue
         is_locked_out = channel.io_errno in OFFLINE_ERRNOS

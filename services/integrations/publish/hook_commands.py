@@ -9,6 +9,7 @@ A command that ends with ``&`` runs in the background, with a longer timeout, an
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 from collections.abc import Awaitable, Callable, Mapping
@@ -111,6 +112,8 @@ class HookRunner:
         """Create a runner. Runners with the same ``background`` share the limit on background hooks."""
         self._policy = policy
         self._asynchronous = TaskSet() if background is None else background
+        self.in_background: list[asyncio.Task[str]] = []
+        """The background hooks that this runner has started."""
 
     def has(self, kind: HookKind) -> bool:
         return any(map(_is_runnable, self._policy().commands.get(kind, ())))
@@ -168,7 +171,9 @@ class HookRunner:
         if len(self._asynchronous) >= _ASYNCHRONOUS_MAX:
             await report(_not_run_note(title, f"{_ASYNCHRONOUS_MAX} background hooks are still running"))
             return ""
-        self._asynchronous.start(event.run(title, text, policy.asynchronous_seconds))
+        self.in_background.append(
+            self._asynchronous.start(event.run(title, text, policy.asynchronous_seconds))
+        )
         return ""
 
 

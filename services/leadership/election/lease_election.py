@@ -18,6 +18,7 @@ from sqlalchemy import Connection
 
 from services.host.clock import boottime
 from services.host.timeouts import wait_for
+from services.leadership.delays import Delays
 from services.leadership.election.election import Leadership, LeaseHolder
 from services.leadership.election.lease_rules import ObservedLease, Renew, Take, Wait, decide, released_lease
 from services.store.database import Database
@@ -30,6 +31,7 @@ ASIDE_SECONDS = 30.0
 _RIVAL_PAUSE_SECONDS = (1.5, 4.0)
 _READS_PER_RENEWAL = 4
 """How many times another node's lease is read per renewal interval."""
+_EXTENSION_SECONDS_MAX = 6.0
 _CONFLICT_THRESHOLD = 5
 """The number of consecutive write conflicts after which they are reported as an election error."""
 
@@ -39,10 +41,10 @@ _log = structlog.get_logger(__name__)
 class LeaseElection:
     """Acquires, renews and releases the lease. Start ``run`` as a task, or alternate ``step`` and ``wait``.
 
-    ``length`` is the duration of this node's lease in seconds; each holder stores its own duration. Set
-    ``holds_node_lock`` if this process has the exclusive lock on the node's data directory. Earlier processes
-    with the same ``node_id`` are then known to be dead, so their lease is replaced immediately.
-    ``last_error`` holds the error of the last step, if any.
+    ``length`` is the duration of this node's lease in seconds; each holder stores its own duration. It
+    grows while renewals come late. Set ``holds_node_lock`` if this process has the exclusive lock on the
+    node's data directory. Earlier processes with the same ``node_id`` are then known to be dead, so their
+    lease is replaced immediately. ``last_error`` holds the error of the last step, if any.
     """
 
     def __init__(
@@ -62,7 +64,8 @@ class LeaseElection:
         self.node_id = node_id
         self.last_error = ""
         self._database = store_engine
-        self._length_ms = round(length * 1000)
+        self._length, self._delays = length, Delays()
+        self._sent_at = -math.inf  # of the last successful write
         self._renew = renew
         self._holds_node_lock = holds_node_lock
         self._clock = clock
@@ -162,9 +165,22 @@ class LeaseElection:
     @property
     def _store_timeout(self) -> float:
         """Return the timeout for store calls. A reply that takes longer than the lease lasts is useless."""
-        return self._length_ms / 1000
+        return self._next_length()
+
+    def _next_length(self) -> float:
+        """Return the length for the next write. See rule 5 in ``lease_rules``."""
+        now = self._clock()
+        extension = min(2 * self._delays.worst(now), _EXTENSION_SECONDS_MAX)
+        return max(self._length + extension, self._held.deadline - now if self._held else 0.0)
+
+    def _note_delay(self) -> None:
+        """Note a renewal that has used up more than half of the time that the lease leaves for it."""
+        now = self._clock()
+        if self._held and (late := now - self._sent_at - self._renew) > (self._length - self._renew) / 2:
+            self._delays.note(late, now)
 
     async def _step(self) -> None:
+        self._note_delay()
         lease, self._renewed = self._renewed, None
         if lease is None or self.leadership() is None:
             lease = await self._database.apart(read, limit_seconds=self._store_timeout, writes=False)
@@ -176,7 +192,7 @@ class LeaseElection:
             seen,
             self._clock(),
             node_id=self.node_id,
-            length_ms=self._length_ms,
+            length_ms=math.ceil(self._next_length() * 1000),
             term=None if self._held is None else self._held.term,
             newest_term=self._newest_term,
             holds_node_lock=self._holds_node_lock,
@@ -240,6 +256,8 @@ class LeaseElection:
             return
         if self._held is not held:
             return  # the lease was released or superseded during the write
+        self._note_delay()
+        self._sent_at = sent
         earlier_until = 0.0 if self._held is None else self._held.earlier_until
         if isinstance(action, Take):
             earlier_until = self._previous_lease_expiry(action)

@@ -11,6 +11,8 @@ The lease row contains a holder, a term, a counter and a length, but no timestam
    term never decreases, even on release. A renewal fails if a newer term exists.
 4. The lease is acquired immediately if it was released, never existed, or belongs to an earlier process of
    the same node (the node's file lock proves that the process is dead).
+5. A renewal may change the length, but never to less than what is left of the lease. If its outcome is
+   unknown, the holder keeps its deadline, while the others wait only for the new length.
 """
 
 from __future__ import annotations

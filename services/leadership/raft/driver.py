@@ -23,10 +23,10 @@ from services.host.timeouts import wait_for
 from services.leadership.consensus.core import Raft
 from services.leadership.consensus.messages import AppendEntries, AppendReply, InstallSnapshot, Message
 from services.leadership.consensus.state import ConsensusError, Leadership, Ready, Role
+from services.leadership.delays import Delays
 from services.leadership.raft.admission import AnnouncedStatus, original_cluster_id
 from services.leadership.raft.applier import Applier, StateMachine
 from services.leadership.raft.config import RaftConfig
-from services.leadership.raft.delays import Delays
 from services.leadership.raft.errors import StorageError
 from services.leadership.raft.member_changes import MemberChanges
 from services.leadership.raft.member_queries import QueryHandler

@@ -28,6 +28,7 @@ from services.changes.cluster_view import ClusterView
 from services.config import Settings
 from services.host import round_trips
 from services.host.tasks import TaskSet
+from services.leadership.delays import Delays
 from services.model.advice import Advice
 from services.model.advice_kinds import AdviceKind
 from services.model.keys import InstanceKey
@@ -40,8 +41,10 @@ from services.recovery.silent_master.own_view import (
 )
 
 _ASK_SECONDS = 0.5  # total, excluding the allowance for round trips
+_ASK_SECONDS_MAX = 8.0
+"""A vote that fails for want of replies doubles the time for the next ones, since hosts may be busy."""
+_CONNECT_SHARE = 0.6
 _ASK_ROUND_TRIPS = round_trips.LOGIN + 2
-_ASK_SECONDS_MAX = _ASK_SECONDS + _ASK_ROUND_TRIPS * round_trips.SECONDS_MAX
 _FRESH_ROUND_TRIPS = 4  # the query and one failed connection
 _FRESH_SECONDS = 1.0
 """The maximum age of a quorum result at the start of a recovery. If the master hangs, the members are queried
@@ -93,7 +96,7 @@ class FailureQuorum:
         self._suspected: set[InstanceKey] = set()
         self._disputes: dict[InstanceKey, _Dispute] = {}
         self._reconsidered: set[InstanceKey] = set()
-        self._tasks = TaskSet()
+        self._tasks, self._delays = TaskSet(), Delays()
 
     @classmethod
     def single_node(cls, settings: Callable[[], Settings]) -> FailureQuorum:
@@ -180,7 +183,9 @@ class FailureQuorum:
         """Return whether a majority considers the master dead. A very recent confirmation is reused."""
         query = self._queries.get(key)
         agreement = None
-        fresh = _FRESH_SECONDS + round_trips.allowance(_FRESH_ROUND_TRIPS)
+        fresh = (
+            _FRESH_SECONDS + self._ask_seconds() - _ASK_SECONDS + round_trips.allowance(_FRESH_ROUND_TRIPS)
+        )
         if query is not None and time.monotonic() - query.at <= fresh:
             agreement = await asyncio.shield(query.agreement)
         if agreement is None or not agreement.is_dead:  # the master may have failed since
@@ -197,9 +202,13 @@ class FailureQuorum:
         self._queries[key] = _Query(time.monotonic(), task)
         return task
 
+    def _ask_seconds(self) -> float:
+        return max(_ASK_SECONDS, self._delays.worst(time.monotonic()))
+
     async def _query_members(self, master: InstanceKey, replicas: Sequence[InstanceKey]) -> Agreement:
         views: dict[str, MemberView] = {}
-        settled = asyncio.Event()
+        settled, seconds = asyncio.Event(), self._ask_seconds()
+        connect = _CONNECT_SHARE * seconds
 
         def add(member: str, view: MemberView) -> bool:
             views[member] = view
@@ -215,15 +224,16 @@ class FailureQuorum:
                 return False
 
         async def query_others() -> None:
-            await self._ask_members(encode_quorum_query(master, replicas), _ASK_SECONDS_MAX, on_reply)
+            longest = seconds + _ASK_ROUND_TRIPS * round_trips.SECONDS_MAX
+            await self._ask_members(encode_quorum_query(master, replicas, connect), longest, on_reply)
 
         async def check_locally() -> None:
-            add(self._own, await check_master(master, replicas, polling_login(self._settings())))
+            add(self._own, await check_master(master, replicas, polling_login(self._settings()), connect))
 
         asking: asyncio.Future[Any] = asyncio.gather(query_others(), check_locally())
         deciding: asyncio.Future[Any] = asyncio.ensure_future(settled.wait())
         try:
-            await asyncio.wait({asking, deciding}, timeout=_ASK_SECONDS, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({asking, deciding}, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
             # Computed here, because this member's own connections have just measured the round-trip times.
             if more := round_trips.allowance(_ASK_ROUND_TRIPS):
                 await asyncio.wait({asking, deciding}, timeout=more, return_when=asyncio.FIRST_COMPLETED)
@@ -236,7 +246,10 @@ class FailureQuorum:
                 pass
             except Exception:  # a bug in orchestray; the missing replies do not count
                 _log.exception("could not query the raft members", instance=str(master))
-        return tally_votes(self._members(), views)
+        agreement = tally_votes(self._members(), views)
+        if not (agreement.is_dead or any(view.outcome.has_replied for view in views.values())):
+            self._delays.note(min(2 * seconds, _ASK_SECONDS_MAX), time.monotonic())
+        return agreement
 
     def _record_dispute(self, key: InstanceKey, facts: tuple[str, ...]) -> None:
         before = self._disputes.get(key)

@@ -21,16 +21,17 @@ from services.mysql.errors import ConnectError
 from services.mysql.protocol.last_addresses import LastAddress, last_address, remember_address
 
 REPLICAS_MAX = 5
-_CONNECT_SECONDS = 0.3
 _ERROR_CHARACTERS = 120
 _logins = TaskSet()
 
 
-async def check_master(master: InstanceKey, replicas: Sequence[InstanceKey], login: Login) -> MemberView:
+async def check_master(
+    master: InstanceKey, replicas: Sequence[InstanceKey], login: Login, seconds: float
+) -> MemberView:
     """Connect to all servers at once. If the master is unreachable, wait for one reachable replica."""
     dialled = replicas[:REPLICAS_MAX]
-    master_check = asyncio.ensure_future(_try_connect(master, login))
-    waiting = {asyncio.ensure_future(_is_reachable(key, login)) for key in dialled}
+    master_check = asyncio.ensure_future(_try_connect(master, login, seconds))
+    waiting = {asyncio.ensure_future(_is_reachable(key, login, seconds)) for key in dialled}
     tasks: list[asyncio.Task[Any]] = [master_check, *waiting]
     reached = 0
     try:
@@ -46,21 +47,21 @@ async def check_master(master: InstanceKey, replicas: Sequence[InstanceKey], log
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _is_reachable(key: InstanceKey, login: Login) -> bool:
+async def _is_reachable(key: InstanceKey, login: Login, seconds: float) -> bool:
     """Return whether the server is reachable, as soon as its greeting arrives. The login continues in the
     background, because aborted handshakes count towards ``max_connect_errors``."""
     known = asyncio.Event()
-    task = _logins.start(_try_connect(key, login, known.set))
+    task = _logins.start(_try_connect(key, login, seconds, known.set))
     task.add_done_callback(lambda _: known.set())
     await known.wait()
     return not task.done() or task.result()[0].has_replied
 
 
 async def _try_connect(
-    key: InstanceKey, login: Login, greeted: Callable[[], None] = lambda: None
+    key: InstanceKey, login: Login, seconds: float, greeted: Callable[[], None] = lambda: None
 ) -> tuple[CheckOutcome, str]:
     try:
-        connection = await Connection.open(key, login, timeout=_CONNECT_SECONDS, greeted=greeted)
+        connection = await Connection.open(key, login, timeout=seconds, greeted=greeted)
     except ConnectError as error:
         return error.outcome, error.text[:_ERROR_CHARACTERS]
     connection.abort()
@@ -75,15 +76,18 @@ async def handle_quorum_query(login: Login, question: bytes) -> bytes:
     if address := asked.get("address"):
         remember_address(InstanceKey(*asked["master"]), LastAddress(*address))
     seen = await check_master(
-        InstanceKey(*asked["master"]), [InstanceKey(*pair) for pair in asked["replicas"]], login
+        InstanceKey(*asked["master"]),
+        [InstanceKey(*pair) for pair in asked["replicas"]],
+        login,
+        asked["seconds"],
     )
     return json.dumps(
         {"outcome": seen.outcome.value, "error": seen.error, "reached": seen.reached, "dialled": seen.dialled}
     ).encode()
 
 
-def encode_quorum_query(master: InstanceKey, replicas: Sequence[InstanceKey]) -> bytes:
-    query = {"ask": "look", "master": _pair(master), "replicas": [*map(_pair, replicas)]}
+def encode_quorum_query(master: InstanceKey, replicas: Sequence[InstanceKey], seconds: float) -> bytes:
+    query = {"ask": "look", "master": _pair(master), "replicas": [*map(_pair, replicas)], "seconds": seconds}
     return json.dumps({**query, "address": last_address(master)}).encode()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -12,7 +13,7 @@ import pytest
 from services.sandbox.topology import TopologySpec
 from tests.conftest import MakeTopology
 from tests.integration.conftest import MakeNode
-from tests.support.changes.healing import SelfHealingCluster
+from tests.support.changes.healing import SelfHealingCluster, self_healing_cluster
 from tests.support.changes.replica_moves import Moves, running_topology
 from tests.support.nodes.node import settings_of
 from tests.support.waiting import wait_until
@@ -110,3 +111,36 @@ def test_a_co_master_that_is_replaced_within_a_second_is_reported_as_detected(se
         (code,) = cluster.until(lambda: noted.exists() and noted.read_text().split())
         assert code.startswith("DeadCoMaster")
         assert [detection["AnalysisEntry"]["Analysis"] for detection in detections] == [code]
+
+
+@pytest.mark.long
+def test_a_recovery_is_active_until_its_last_hook_has_ended(mariadbd, tmp_path):
+    def awaiting(name):
+        return f"until [ -e {tmp_path}/{name} ]; do sleep 0.1; done"
+
+    with self_healing_cluster(mariadbd) as cluster:
+        hooks = [f"{awaiting('last')} &", awaiting("first")]
+        old = cluster.start_node(PostFailoverProcesses=hooks, RecoveryPeriodBlockSeconds=600).wait_settled()
+        old.kill()
+        node, new = cluster.node, cluster.master()
+        paths = ["all-active-recoveries", "audit-recovery?activeOnly=true"]
+        paths += [f"active-cluster-recovery/{server.key}" for server in (old, new)]
+
+        def pending():
+            return [[one["PostProcessingPending"] for one in node.api(path)] for path in paths]
+
+        (recovery,) = cluster.until(lambda: [one for one in node.api(paths[0]) if one["IsSuccessful"]])
+        assert pending() == [[True]] * 4
+        (tmp_path / "first").touch()
+        cluster.until(lambda: "2 of 2 ended" in str(node.api(f"audit-recovery-steps/{recovery['UID']}")))
+        time.sleep(0.5)
+        assert pending() == [[True]] * 4
+        assert [one["UID"] for one in node.api("v2/recoveries?activeOnly=true")["Recoveries"]] == [
+            recovery["UID"]
+        ]
+        (tmp_path / "last").touch()
+        cluster.until(lambda: pending() == [[]] * 4)
+        assert [one["PostProcessingPending"] for one in node.api("audit-recovery")] == [False]
+        (replica,) = set(cluster.running) - {new}
+        (link,) = node.api(f"instance-channels/{replica.host}/{replica.port}")
+        assert link["MasterKey"]["Port"] == new.port

@@ -1,11 +1,15 @@
 """An old master gets the same channel as its successor had: after a takeover, and when it rejoins."""
 
 import asyncio
+import shutil
 
 import pytest
 
 from services.mysql.dialect import modern_columns
+from services.sandbox.topology import TopologySpec
 from tests.support.changes.operation_runner import operation_runner
+from tests.support.changes.replica_moves import running_topology
+from tests.support.hosts.certificates import Authority
 from tests.support.mysql.replica_setup import channel, dialect, execute_unlogged
 from tests.support.mysql.server_state import replicates_from
 from tests.support.waiting import wait_until
@@ -85,6 +89,39 @@ async def test_the_credentials_query_supplies_the_certificate(make_topology, tmp
         assert not (await operate("graceful-master-takeover", old)).failures
     assert replicates_from(old, new)
     assert [channel(old)[f"Source_SSL_{name}"] for name in ("CA_File", "Cert", "Key")] == paths
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["its successor's path", "a leftover revocation list"])
+async def test_an_old_master_follows_although_a_path_is_missing_on_its_host(server_binary, tmp_path, fault):
+    with running_topology(server_binary, TopologySpec(replicas=1, semi_sync=None)) as topology:
+        (old, new), authority = topology.servers, Authority(tmp_path / "tls")
+        files, elsewhere = authority.files(old.host), shutil.copy(authority.file, tmp_path / "other.pem")
+        for server in (old, new):
+            server.options |= {
+                "ssl-ca": str(files.authority),
+                "ssl-cert": str(files.certificate),
+                "ssl-key": str(files.key),
+            }
+            server.restart()
+        old.execute("SET GLOBAL read_only = 0")
+        tls = dialect(new).change_options(
+            {"SSL": "1", "SSL_CA": f"'{elsewhere}'", "SSL_VERIFY_SERVER_CERT": "1"}
+        )
+        new.execute("STOP REPLICA", tls, "START REPLICA")
+        wait_until(lambda: replicates_from(new, old))
+        query = topology.flavour.account_query
+        async with operation_runner(topology, tmp_path, ReplicationCredentialsQuery=query) as operate:
+            if is_copied_path := fault == "its successor's path":
+                elsewhere.unlink()
+            else:
+                leftover = {"HOST": "'//gone'", "SSL": "0", "SSL_CRL": f"'{tmp_path}/gone.crl'"}
+                leftover |= {"USE_GTID": "no"} if dialect(old).mariadb else {}
+                old.execute(dialect(old).change_options(leftover))
+            assert not (await operate("graceful-master-takeover", old)).failures
+        assert replicates_from(old, new)
+        shown = [channel(old)[f"Source_SSL_{name}"] for name in ("CA_File", "Verify_Server_Cert")]
+        assert shown == [str(files.authority if is_copied_path else elsewhere), "Yes"]
 
 
 @pytest.mark.long

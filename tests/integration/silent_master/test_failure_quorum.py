@@ -37,7 +37,6 @@ SLACK = 0.4
 @pytest.fixture(autouse=True)
 def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a busy machine from making a server look dead. Tests of the timeouts undo this."""
-    monkeypatch.setattr("services.recovery.silent_master.own_view._CONNECT_SECONDS", 20.0)
     for name in ("_ASK_SECONDS", "_ASK_SECONDS_MAX", "_FRESH_SECONDS"):
         monkeypatch.setattr(f"services.recovery.silent_master.member_views.{name}", 30.0)
 
@@ -65,33 +64,32 @@ def unused_address() -> InstanceKey:
 async def test_a_server_that_responds_is_alive_even_if_it_denies_the_login(
     server: StandaloneServer, login: Login
 ) -> None:
-    assert (await check_master(server.key, [], login)).opinion is Opinion.ALIVE
-    denied = await check_master(server.key, [], Login(server.user, "not the password"))
+    assert (await check_master(server.key, [], login, 20)).opinion is Opinion.ALIVE
+    denied = await check_master(server.key, [], Login(server.user, "not the password"), 20)
     assert (denied.outcome, denied.opinion) == (CheckOutcome.DENIED, Opinion.ALIVE)
 
 
 async def test_a_member_that_reaches_a_replica_but_not_the_master_reports_it_dead(
     server: StandaloneServer, login: Login
 ) -> None:
-    sight = await check_master(unused_address(), [unused_address(), server.key], login)
+    sight = await check_master(unused_address(), [unused_address(), server.key], login, 20)
     assert (sight.outcome, sight.reached, sight.dialled) == (CheckOutcome.REFUSED, 1, 2)
     assert sight.opinion is Opinion.DEAD
 
 
 async def test_a_member_that_reaches_no_server_reports_itself_blind(login: Login) -> None:
     assert (
-        await check_master(unused_address(), [unused_address(), unused_address()], login)
+        await check_master(unused_address(), [unused_address(), unused_address()], login, 20)
     ).opinion is Opinion.BLIND
 
 
 async def test_a_hung_server_is_reported_dead_within_the_timeout(
-    server: StandaloneServer, login: Login, monkeypatch: pytest.MonkeyPatch
+    server: StandaloneServer, login: Login
 ) -> None:
-    monkeypatch.undo()
     server.pause()
     try:
         began = time.monotonic()
-        sight = await check_master(server.key, [], login)
+        sight = await check_master(server.key, [], login, CHECK_SECONDS)
         check_speed(time.monotonic() - began, CHECK_SECONDS + SLACK)
     finally:
         server.resume()
@@ -117,7 +115,7 @@ class QuorumMembers:
         self.routes: dict[str, InstanceKey | None] = {"b": server.key, "c": server.key}
         self.disputes_reported: list[tuple[str, ...]] = []
         self.query_count = 0
-        self.quorum_enabled = True
+        self.quorum_enabled, self.delay = True, 0.0
         self.views = FailureQuorum(
             lambda: frozenset("abc"),
             "a",
@@ -144,6 +142,7 @@ class QuorumMembers:
             if route is None:
                 await asyncio.sleep(seconds)  # the member does not respond in time
                 return
+            await asyncio.sleep(self.delay)
             own = question.replace(there, f'"{route.hostname}", {route.port}'.encode())
             if heard(member, await handle_quorum_query(self.login, own)):
                 enough.set()
@@ -287,3 +286,12 @@ async def test_disabling_the_failure_quorum_ends_disputes_and_queries(members: Q
     query_count = members.query_count
     members.views.query_if_suspect(members.view())
     assert members.query_count == query_count
+
+
+async def test_members_whose_votes_come_too_late_get_more_time(members, monkeypatch):
+    monkeypatch.undo()
+    members.routes, members.delay = {"b": unused_address(), "c": unused_address()}, 3 * ASK_SECONDS
+
+    votes = [(await members.views.agree(members.view(), members.master)).is_dead for _ in range(5)]
+
+    assert votes[:2] == [False, False] and votes[-1]

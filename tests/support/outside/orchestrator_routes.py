@@ -269,6 +269,7 @@ _TABLE = {
         audit-recovery/alias/:clusterAlias | bare [Recovery] | answered
         audit-recovery/alias/:clusterAlias/:page | bare [Recovery] | answered
         audit-recovery-steps/:uid | bare [RecoveryStep] | answered | audit-recovery-steps/1:a
+        all-active-recoveries | bare [Recovery] | answered
         active-cluster-recovery/:clusterName | bare [Recovery] | answered
         recently-active-cluster-recovery/:clusterName | bare [Recovery] | answered
         recently-active-instance-recovery/:host/:port | bare [Recovery] | answered

@@ -91,7 +91,7 @@ SHAPES = {
         ParticipatingInstanceKeys:[Key] AllErrors:[str] RecoveryStartTimestamp:time
         RecoveryEndTimestamp:computed ProcessingNodeHostname:host ProcessingNodeToken:token Acknowledged:bool
         AcknowledgedAt:optional AcknowledgedBy:str AcknowledgedComment:str LastDetectionId:uint
-        RelatedRecoveryId:0 Type:empty RecoveryType:NotMasterRecovery
+        RelatedRecoveryId:0 Type:empty RecoveryType:NotMasterRecovery PostProcessingPending:bool
         """,
     "Detection": """
         Id:id UID:empty AnalysisEntry:ReplicationAnalysis SuccessorKey:null SuccessorAlias:empty
@@ -99,7 +99,7 @@ SHAPES = {
         ParticipatingInstanceKeys:none AllErrors:null RecoveryStartTimestamp:time RecoveryEndTimestamp:empty
         ProcessingNodeHostname:host ProcessingNodeToken:token Acknowledged:false AcknowledgedAt:empty
         AcknowledgedBy:empty AcknowledgedComment:empty LastDetectionId:0 RelatedRecoveryId:uint Type:empty
-        RecoveryType:empty
+        RecoveryType:empty PostProcessingPending:false
         """,
     "Maintenance": "MaintenanceId:id Key:Key BeginTimestamp:time SecondsElapsed:uint IsActive:bool Owner:str "
     "Reason:str",

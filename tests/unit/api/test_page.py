@@ -110,6 +110,7 @@ async def test_non_browser_clients_get_the_cluster_list_as_text(http: httpx.Asyn
         ("cluster/alias/orders", "cluster/orders"),
         ("cluster/instance/db1/3306", "cluster/db1:3306/db1/3306"),
         ("audit-recovery/uid/17:ab", "recovery/17:ab"),
+        ("audit-recovery?activeOnly=true", "recoveries?activeOnly=true"),
         ("audit-recovery/id/7", "recoveries"),
         ("audit-recovery/alias/a b", "recoveries?cluster=a+b"),
         ("audit/instance/db1/3306", "audit?text=db1%3A3306"),

@@ -2,7 +2,7 @@
 
 import pytest
 
-from services.leadership.raft.delays import Delays
+from services.leadership.delays import Delays
 
 
 def test_the_worst_delay_counts_until_it_is_old_and_then_the_next():

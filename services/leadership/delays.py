@@ -1,4 +1,4 @@
-"""Remembers how late a member's timers and heartbeats have been, so that the lease outlasts such delays."""
+"""Remembers how late timers, heartbeats and replies have been, so that timeouts can outlast such delays."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _MEMORY_SECONDS = 30.0
 class Delays:
     """``heartbeat`` is the interval at which a leader sends, and so at which its followers reply."""
 
-    def __init__(self, heartbeat: float) -> None:
+    def __init__(self, heartbeat: float = 0.0) -> None:
         self._heartbeat = heartbeat
         self._recent: list[tuple[float, float]] = []
         self._heard = (0, 0.0)
