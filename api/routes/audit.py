@@ -54,13 +54,14 @@ async def recoveries(call: ToCall) -> Response:
 @route(reads, "audit-recovery/id/:number", reply=_RECOVERIES)
 async def recovery_by_id(call: ToCall, number: str) -> Response:
     """Return the recovery with this id in a list, which is empty if there is no match."""
-    return await _recovery_page(call, RecoveryFilter(id=call.number(number, "an id")))
+    criteria = RecoveryFilter(id=call.number(number, "an id"))
+    return await _reply(call, await call.node.store.recoveries.page(criteria, now=utc_now()))
 
 
 @route(reads, "audit-recovery/uid/:uid", reply=_RECOVERIES)
 async def recovery_by_uid(call: ToCall, uid: str) -> Response:
     """Return the recovery with this UID in a list, which is empty if there is no match."""
-    return await _recovery_page(call, RecoveryFilter(uid=uid))
+    return await _reply(call, await call.node.store.recoveries.page(RecoveryFilter(uid=uid), now=utc_now()))
 
 
 @route(

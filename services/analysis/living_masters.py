@@ -16,6 +16,7 @@ from services.model.advice import Advice, Command, Prose
 from services.model.channel import NETWORK_ERRNOS, TOO_MANY_CONNECTIONS
 from services.model.commit_wait import WaitCause
 from services.model.instance import ThreadState
+from services.model.keys import InstanceKey
 from services.model.plurals import pluralize
 
 _Code = AnalysisCode
@@ -106,12 +107,11 @@ def _waiters_text(f: Facts) -> str:
     return "" if f.stuck is None else pluralize(f.stuck.sessions, "connection waits", "connections wait")
 
 
-def _full_disk_advice(f: Facts) -> Advice:
-    return Advice(
-        f"{_waiters_text(f)} in COMMIT",
+def full_disk_remedy(master: InstanceKey) -> Prose:
+    return Prose(
         "free space on the disk of its binary logs, and its commits continue within a minute; if you "
-        "cannot, replace it: ",
-        Command("force-master-failover", f.instance.key),
+        "cannot, replace it, after which it needs a rebuild: ",
+        Command("force-master-failover", master, "--accept-loss"),
     )
 
 
@@ -160,7 +160,7 @@ _FULL_DISK = replace(
 )
 
 _RULES = (
-    _Rule(_FULL_DISK, _full_disk_advice),
+    _Rule(_FULL_DISK, lambda f: Advice(f"{_waiters_text(f)} in COMMIT", full_disk_remedy(f.instance.key))),
     _Rule(
         _STUCK,
         lambda f: Advice(

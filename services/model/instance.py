@@ -487,6 +487,12 @@ class Instance(Value, frozen=True, kw_only=True):
         return self.last_check_errno == OUTSIDE_NETWORKS
 
     @property
+    def awaits_space_to_commit(self) -> bool:
+        """Return whether it is up, and reports that its commits wait for disk space, as only MariaDB does."""
+        is_up = self.last_check_outcome.has_replied
+        return is_up and self.commit_wait is not None and self.commit_wait.is_disk_full
+
+    @property
     def may_be_waiting_for_ack(self) -> bool:
         """Return whether polls fail as if commits waited for a replica: on MariaDB, or on a full master."""
         if self.last_check_errno == TOO_MANY_CONNECTIONS:

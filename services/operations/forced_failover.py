@@ -7,10 +7,12 @@ from dataclasses import replace
 from functools import partial
 
 from services.analysis import AnalysisCode, ReplicationAnalysis
+from services.analysis.living_masters import full_disk_remedy
 from services.changes.cluster_view import ClusterView
 from services.changes.errors import ChangeRefusedError, TryAgainError
 from services.changes.journal.reply_warning import read_warning
 from services.cluster_record.lost_data import replicas_with_lost_data
+from services.model.advice import Advice
 from services.model.instance import Instance
 from services.model.records.recoveries import Recovery
 from services.planning.eligibility import PromotionPolicy
@@ -31,8 +33,10 @@ def is_failover(request: OperationRequest, master: Instance) -> bool:
 
     This includes a master that is read-only or has lost data, so that the command named in a refusal works.
     """
-    takes_no_writes = not master.is_last_check_valid or (
-        request.force and (master.read_only or replicas_with_lost_data(master.cluster_record)[1])
+    takes_no_writes = (
+        not master.is_last_check_valid
+        or (request.force and (master.read_only or replicas_with_lost_data(master.cluster_record)[1]))
+        or master.awaits_space_to_commit
     )
     return kind_of(request.name).is_forced_takeover and takes_no_writes
 
@@ -41,6 +45,7 @@ async def replace_dead_master(
     request: OperationRequest, view: ClusterView, coordinator: Coordinator
 ) -> OperationResult:
     """Fail over the master, even if other servers can still reach it. Raises ChangeRefusedError."""
+    _refuse_if_disk_is_full(request, view)
     finding = next((entry for entry in view.findings if entry.analyzed_instance_key == request.key), None)
     if finding is None:
         raise ChangeRefusedError(f"{request.key} has not been polled often enough yet: try again")
@@ -63,6 +68,7 @@ def rehearse_forced_failover(
     master = view.instance(request.key)
     if master is None or view.cluster.is_fragment:
         raise ChangeRefusedError(f"cluster {view.cluster.name} is a fragment left by an earlier failover")
+    _refuse_if_disk_is_full(request, view)
     policy = replace(policy, designated=request.other, forced=request.force, reopens=True)
     predict = partial(
         rehearse,
@@ -99,6 +105,14 @@ def rehearse_forced_failover(
         ),
     )
     return OperationResult(plan=plan)
+
+
+def _refuse_if_disk_is_full(request: OperationRequest, view: ClusterView) -> None:
+    """Refuse before the fence, which would tear the master's binary log although nobody is promoted."""
+    master = view.instance(request.key)
+    if master is not None and master.awaits_space_to_commit and not request.force:
+        cause = f"the disk of {master.key} is full, so no replica can catch up with it"
+        raise ChangeRefusedError(Advice(cause, full_disk_remedy(master.key)))
 
 
 async def _recover_with_retries(

@@ -84,7 +84,7 @@ class OldMasterOptions(StepOptions, frozen=True, kw_only=True):
     has_lost_data: bool = False
     """The old master has lost data. The failover is abandoned if it has been made writable."""
     even_if_writable: bool = False
-    """Replace a master that has lost data even if it is writable, and fence it. Forced failovers set this."""
+    """Fence and replace a master that has lost data or has a full disk. Forced failovers set this."""
 
     WORDS: ClassVar = {"has_lost_data": "has-lost-data", "even_if_writable": "even-if-writable"}
 

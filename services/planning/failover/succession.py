@@ -194,7 +194,8 @@ class SuccessionCheck:
         plan = replace(plan, left_out={**plan.left_out, **lost})
         if note := self._read_only_note(plan):
             plan = replace(plan, notes=(*plan.notes, note), consequences=(*plan.consequences, note))
-        if not self._is_replaced:
+        # No replica can fetch the transactions that a master has counted but could not write.
+        if not (self._is_replaced or (self.policy.forced and failed.awaits_space_to_commit)):
             return plan
         options = OldMasterOptions(has_lost_data=not self.policy.forced, even_if_writable=self.policy.forced)
         steps = (

@@ -7,6 +7,7 @@ replaced, it is set read-only first.
 from __future__ import annotations
 
 import asyncio
+import re
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -27,6 +28,7 @@ from services.sandbox.server import MySQLServer
 from services.sandbox.topology import MySQLTopology, TopologySpec
 from tests.conftest import MakeTopology
 from tests.support.changes.fakes import FakeLease
+from tests.support.changes.healing import self_healing_cluster
 from tests.support.changes.recovery_harness import RecoveryHarness
 from tests.support.hosts.namespaces import cut, switched_namespaces, why_no_namespaces
 from tests.support.mysql.full_disk import Writers, small_disk, why_no_disk
@@ -34,6 +36,7 @@ from tests.support.mysql.hosted_servers import HostedTopology
 from tests.support.mysql.server_state import replicates_from
 from tests.support.mysql.servers import connect
 from tests.support.nodes.live_node import LiveNode, live_node
+from tests.support.nodes.node import orchestray
 from tests.support.waiting import wait_until
 
 QUICK = {"StuckCommitSeconds": 2, "InstancePollSeconds": 1, "MySQLDiscoveryReadTimeoutSeconds": 3}
@@ -51,12 +54,6 @@ def finding(node: LiveNode, code: str) -> str:
     """Return the description and reasons of the finding with this code, or "" if there is none."""
     found = [entry for view in node.views() for entry in view.findings if entry.analysis.value == code]
     return "; ".join((found[0].description, *found[0].reasons)) if found else ""
-
-
-def assert_only_reported(node: LiveNode) -> None:
-    assert node.promoted_to == []
-    assert RecoveryHarness(node.topology).writable() == [node.topology.master]
-    assert node.messages_containing("the master is up, and by default this failure is only reported")
 
 
 # A full disk
@@ -91,9 +88,10 @@ async def test_a_full_disk_is_detected_and_only_reported(topology: MySQLTopology
             is_certain = "MariaDB" in topology.master.variable("version")
             cause = "disk is full, so its commits hang" if is_certain else "the disk is full or stalled"
             assert cause in finding(node, "MasterWithStuckCommits")
-            await node.until(lambda: node.messages_containing("only reported"))
+            await node.until(lambda: is_certain or node.messages_containing("only reported"))
             await asyncio.sleep(2)
-            assert_only_reported(node)
+            assert node.promoted_to == []
+            assert RecoveryHarness(topology).writable() == [topology.master]
 
 
 REPLACE_STUCK = {**QUICK, "ReplaceLivingMasterAfterSeconds": {"MasterWithStuckCommits": 1}}
@@ -119,22 +117,28 @@ async def test_a_master_with_a_full_disk_is_replaced_if_configured(
 
 @pytest.mark.long
 @pytest.mark.usefixtures("needs_disk")
-async def test_mariadb_with_a_full_disk_stays_the_master_if_no_replica_can_catch_up(
-    make_mariadb_topology: MakeTopology, tmp_path: Path
+def test_mariadb_with_a_full_disk_is_left_alone_until_the_advised_command_replaces_it(
+    mariadbd: Mysqld,
 ) -> None:
-    """MariaDB assigns GTIDs to transactions that it could not write, so it may or may not be ahead.
+    """MariaDB assigns GTIDs to transactions that it could not write, so no replica can catch up."""
+    with self_healing_cluster(mariadbd, 1) as cluster, full_disk(topology := cluster.topology):
+        old, new = cluster.servers
+        old.execute("SET GLOBAL read_only = 0")
+        cluster.start_node(**REPLACE_STUCK, OnLastReplicaLost="continue").wait_settled()
+        writers = Writers(old, topology.accounts.application)
 
-    It is made writable again, and the failover is not retried.
-    """
-    topology = make_mariadb_topology(replicas=2, semi_sync=None)
-    with full_disk(topology):
-        async with live_node(topology, tmp_path, **REPLACE_STUCK) as node:
-            Writers(topology.master, topology.accounts.application)
-            await node.until(lambda: node.messages_containing("no replica has caught up with it: 0-"), 40)
-            await node.until(lambda: not node.coordinator.busy_clusters)
-            assert node.promoted_to == []
-            assert RecoveryHarness(topology).writable() == [topology.master]
-            assert all(replicates_from(server, topology.master) for server in topology.replicas)
+        def advice() -> re.Match[str] | None:
+            shown = " ".join(orchestray("show", str(old.key), "-U", cluster.node.url).stdout.split())
+            return re.search("free space.*`orchestray -c (.+?)`", shown)
+
+        command = cluster.until(advice, 60)[1].split()
+        for other in ("recover", "force-master-failover"):
+            assert "free space" in cluster.client(other, "-i", old.key).stderr
+        assert not cluster.node.api("audit-recovery") and writers.are_waiting
+
+        assert (done := cluster.client(*command)).returncode == 0, done.stderr
+        assert RecoveryHarness(topology).writable() == [new]
+        assert writers.written and has_rows(new, writers.written)
 
 
 # Setting the master read-only

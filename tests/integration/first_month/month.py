@@ -85,7 +85,8 @@ class Month:
         assert len(commands) <= 5
         for name in self.nodes:
             Host(name).sh(f"cd /packages && {install.partition('#')[0]} --yes", seconds=300)
-        self.type(setup.replace("orc1,orc2,orc3", ",".join(self.nodes)).replace("app1,app2", "app1"))
+        output = self.type(setup.replace("orc1,orc2,orc3", ",".join(self.nodes)).replace("app1,app2", "app1"))
+        assert "would take over" in output and f"db1.{DOMAIN}:3306 would take over" not in output
         self._move_the_wiki()
         for command in checks:
             self.type(command)

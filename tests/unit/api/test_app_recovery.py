@@ -170,6 +170,7 @@ async def test_audit_recovery_returns_orchestrators_fields(node: MemoryNode, htt
         "RelatedRecoveryId": 0,
         "Type": "",
         "RecoveryType": "NotMasterRecovery",
+        "PostProcessingPending": False,
     }
     assert analysis["AnalyzedInstanceKey"] == {"Hostname": M.hostname, "Port": 3306}
     assert analysis["Analysis"] == "DeadMaster"
