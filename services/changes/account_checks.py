@@ -112,7 +112,10 @@ class AccountChecks:
         if attempt is not None and not attempt.error and not account.password:
             self.passwordless.add(account.user)
         if attempt is None or attempt.error:
-            self.untested.add(f"{label} was not checked on {source}: it cannot log in from this node")
+            compare = "`orchestray setup --dry-run` compares its hosts with the servers"
+            self.untested.add(
+                f"{label} was not checked on {source}: it cannot log in from this node ({compare})"
+            )
         elif attempt.has_hourly_limit:
             self.untested.add(f"{label} has an hourly limit, so it is checked again only on request")
         return NO_ADVICE

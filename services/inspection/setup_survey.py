@@ -27,12 +27,14 @@ from services.planning.setup.configuration import missing_keys
 from services.planning.setup.model import Action, ServerSetup, SetupGoal, SetupStep
 from services.planning.setup.plan import grant_steps, plan_setup, why_no_plan, why_policy_would_block
 from services.planning.setup.precautions import precaution_notes
+from services.planning.setup.replication_hosts import replication_host_steps
 from services.policies.features import rebuild_features, rewind_features
 from services.policies.polling import login
 
 _TIMEOUT_SECONDS = 5.0
 _TABLE_ACCESS_DENIED = 1142
 _CREDENTIALS_ROW = f"SELECT 1 FROM ({CREDENTIALS_QUERY}) AS credentials"  # noqa: S608
+_ACCOUNTS = "SELECT User AS user, Host AS host FROM mysql.user"
 _PERSISTED = (
     "SELECT VARIABLE_NAME AS name, VARIABLE_VALUE AS value FROM performance_schema.persisted_variables"
 )
@@ -106,7 +108,12 @@ async def read_setup_plan(
         return replace(plan, steps=[*steps, again] if steps else [], servers=alone)
     return replace(
         plan,
-        steps=[*steps, *plan_setup(own, replicas, goal), *await proxy_steps(own, servers, settings)],
+        steps=[
+            *steps,
+            *replication_host_steps(own, replicas),
+            *plan_setup(own, replicas, goal),
+            *await proxy_steps(own, servers, settings),
+        ],
         due_restart=due_restart(own, goal),
         servers=[own, *replicas],
         policy_problem=why_policy_would_block(own, replicas, goal),
@@ -170,6 +177,9 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
             uses_table = _credentials_query(settings) == CREDENTIALS_QUERY
             has_row = uses_table and bool(await _select(connection, _CREDENTIALS_ROW))
             channels = await _select(connection, dialect_for(version).channels)
+            account_hosts: dict[str, list[str]] = {}
+            for row in await _select(connection, _ACCOUNTS) or ():
+                account_hosts.setdefault(row["user"], []).append(row["host"])
     except MySQLError:
         return None
     channel = modern_columns(channels[0]) if channels else {}
@@ -183,6 +193,7 @@ async def read_setup(server: Instance, settings: Settings) -> ServerSetup | None
         has_replica_role=any(row["Value"] in ("IDLE_SLAVE", "ACTIVE_SLAVE") for row in role),
         account=account,
         has_credentials_row=has_row,
+        account_hosts=account_hosts,
         tls_failure=connection.tls_failure,
         connect_retry=None if seconds is None else int(seconds),
         retry_count=None if count is None else int(count),

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import re
+from collections.abc import Sequence
 from dataclasses import replace
 
 from api.cli.setup.administrator import LOGIN_KEYS, Administrator
@@ -19,12 +21,14 @@ from services.mysql.literals import quoted_text
 from services.planning.credentials import CREDENTIALS_QUERY
 from services.planning.setup.model import Action, Need, ServerSetup, SetupError, SetupStep
 from services.planning.setup.proxy_account import uses_sha2_check
+from services.planning.setup.replication_hosts import missing_addresses
 from services.planning.setup.statements import Sql
 from services.policies.logins import login
 
 _SECONDS = 10.0
 _HASHES_REFUSED = 1290  # by strict_password_validation
 _LOGGED = "if a password policy refuses hashes, MariaDB writes the password to its binary log"
+_CREATED_NAME = re.compile(r"^CREATE USER .+?@(['`]).*?\1")
 _NATIVE = "mysql_native_password"
 
 
@@ -157,6 +161,21 @@ class ReplicationAccount:
                 raise
             return ""
         return next((str(row["password"]) for row in rows if row["user"] == self.user), "")
+
+    def admit(self, master: ServerSetup, servers: Sequence[Instance]) -> list[str]:
+        """Copy the account, with its hash and its requirements, for each address that it does not admit."""
+        user, addresses = quoted_text(self.user), missing_addresses(master, self.user, servers)
+        for address in addresses:
+            model = f"{user}@{quoted_text(master.account_hosts[self.user][0])}"
+            as_hex = "SET print_identified_with_as_hex = ON; " * master.is_mysql_since(8, 0, 17)
+            (row,) = self._admin.read_secret(self._master.key, f"{as_hex}SHOW CREATE USER {model}")
+            (shown,), name = row.values(), f"{user}@{quoted_text(address)}"
+            statements = (
+                f"CREATE USER IF NOT EXISTS {name}{_CREATED_NAME.sub('', str(shown))}",
+                f"GRANT REPLICATION SLAVE ON *.* TO {name}",
+            )
+            self._admin.run(self._master.key, statements, has_secret=True)
+        return addresses
 
     def is_wrong(self, password: str) -> bool:
         """Compare hashes where that is possible, because a failed login could lock the account."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
+from api.cli.setup.account import ReplicationAccount
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.planning import Proposal
@@ -85,6 +86,10 @@ class Job:
             self._proposal.account.create()
             for replica in self._caught_up_replicas(running=True):  # a GRANT would stop one that lacks it
                 self._proposal.account.verify_on(replica)
+            return
+        if step.need is Need.REPLICATION_HOSTS:
+            master = self._proposal.plan.servers[0]
+            ReplicationAccount(self._proposal.found, self._admin).admit(master, [master.instance])
             return
         self._owed[key] = [*inverses(step.statements), *self._owed.get(key, ())]
         self._admin.run(key, step.lines)

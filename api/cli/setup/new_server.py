@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from api.cli.check_report import survey_all
 from api.cli.client.main import run as run_client
+from api.cli.setup.account import ReplicationAccount
 from api.cli.setup.administrator import Administrator
 from api.cli.setup.config_file import ConfigFile
 from api.cli.setup.planning import Proposal
@@ -30,7 +31,7 @@ class NewServer:
         self, typed: InstanceKey, proposal: Proposal, admin: Administrator, config: ConfigFile
     ) -> None:
         self._typed, self._proposal, self._config = typed, proposal, config
-        self.admin = admin.without_verification()
+        self._verified, self.admin = admin, admin.without_verification()
         self.server = self.read()
         master = proposal.found.master
         if self.server.instance.is_mariadb != master.is_mariadb:
@@ -80,6 +81,13 @@ class NewServer:
             for statement in new_server_statements(self.server.instance.version, account.user)
         )
         self.admin.run(self.key, statements, has_secret=True)
+        if any(server.is_replica for server in self._proposal.found.servers):
+            replication, master = (
+                ReplicationAccount(self._proposal.found, self._verified),
+                self._proposal.plan.servers[0],
+            )
+            for address in replication.admit(master, [self.server.instance]):
+                note(f"{master.instance.key}: let {replication.user} log in from {address}")
         words = ["-c", "rebuild", "-i", str(self.key), "-a", self._proposal.alias, "--confirm", "--wait"]
         if run_client(words, node=self._config.loaded().settings):
             raise SetupError(f"the data was not copied to {self.key}")

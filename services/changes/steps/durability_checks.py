@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from contextlib import suppress
 
 from services.changes.environment import Environment
 from services.changes.step_errors import StepFailedError
@@ -43,12 +42,14 @@ async def await_replicas(step: Step, env: Environment) -> None:
     tasks = [asyncio.ensure_future(_wait_received(replica, end, step, env)) for replica in options.replicas]
     began = time.monotonic()
     try:
-        while sum(task.done() and task.result() for task in tasks) < options.count:
+        while sum(task.done() and not task.result() for task in tasks) < options.count:
             waited = time.monotonic() - began
             if waited > env.timing.switch or all(task.done() for task in tasks):
+                whys = (task.result() if task.done() else "it is still behind" for task in tasks)
+                causes = (f"{key}: {why}" for key, why in zip(options.replicas, whys, strict=True) if why)
                 raise StepFailedError(
                     step,
-                    f"too few of {', '.join(map(str, options.replicas))} received its binary log up to {end}",
+                    f"too few replicas are known to have its binary log up to {end}: {'; '.join(causes)}",
                 )
             await env.supervisor.reconsider(step, waited)
             await asyncio.sleep(env.timing.poll)
@@ -58,15 +59,20 @@ async def await_replicas(step: Step, env: Environment) -> None:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _wait_received(replica: InstanceKey, end: BinlogCoordinates, step: Step, env: Environment) -> bool:
-    with suppress(MySQLError, IncomparableCoordinatesError):
+async def _wait_received(replica: InstanceKey, end: BinlogCoordinates, step: Step, env: Environment) -> str:
+    """Return "" once the replica has received the log, or else why that cannot be seen."""
+    try:
         while channel := await channel_of(await env.sessions.on(replica)):
             if source_of(channel, env) != step.instance:
                 break
             if channel.is_receiving and LogPrefix.up_to(channel.received) >= LogPrefix.up_to(end):
-                return True
+                return ""
             await asyncio.sleep(_POLL_SECONDS)
-    return False
+    except MySQLError as error:
+        return f"it cannot be read ({error.reason})"
+    except IncomparableCoordinatesError as error:
+        return str(error)
+    return f"it does not replicate from {step.instance}"
 
 
 @implements(StepKind.CONFIRM_BLOCKED)

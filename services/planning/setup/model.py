@@ -49,6 +49,7 @@ class Need(Enum):
     ALL_REPLICAS = auto()  # the step would stop a replica that the survey has missed
     ACCOUNT_PASSWORD = auto()
     REPLICATION_PASSWORD = auto()
+    REPLICATION_HOSTS = auto()  # a manual step, unless an administrator can copy the account
     OPTION_FILE = auto()  # the step is right only once the server's option file has been changed
     APPLIED_RELAY_LOG = auto()
     RELOAD = auto()  # a running node must have the keys before the next step
@@ -117,6 +118,8 @@ class ServerSetup:
     """The quoted name of orchestray's account."""
     has_credentials_row: bool = False
     """Whether that account can read a row with `CREDENTIALS_QUERY`, and that query is in use."""
+    account_hosts: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """The hosts of each user's accounts. It is empty if the accounts may not be listed."""
     tls_failure: str = ""
     connect_retry: int | None = None
     """The seconds between a replica's attempts to reconnect."""

@@ -58,7 +58,7 @@ def is_change(step: SetupStep, installed: Collection[InstanceKey]) -> bool:
     """Return whether carrying out the step changes a server or the configuration."""
     if step.need is Need.OPTION_FILE:
         return step.servers[0] in installed
-    return step.action in (Action.SQL, Action.CONFIGURATION)
+    return step.action in (Action.SQL, Action.CONFIGURATION) or step.need is Need.REPLICATION_HOSTS
 
 
 def without_pauses(

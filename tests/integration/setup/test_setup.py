@@ -16,6 +16,7 @@ from tests.integration.api.bare_clusters import await_replication, bare_cluster,
 from tests.integration.setup.person import ADMIN_PASSWORD, Person, assert_refused, at_terminal, run_unlogged
 from tests.support.changes.dba_actions import execute, is_writable
 from tests.support.mysql.server_state import replicates_from
+from tests.support.mysql.servers import connect
 from tests.support.mysql.writing_client import writing
 from tests.support.nodes.node import orchestray
 from tests.support.waiting import wait_until
@@ -271,3 +272,25 @@ def test_a_declined_reader_gets_no_login_at_all(mariadbd, tmp_path):
         assert person.finishes("--administrators", "orchestray"), person.printed[-1]
         person.check()
         assert not select.select([reported], [], [], 0)[0], "that host was contacted"
+
+
+@long
+def test_a_replication_account_for_the_replicas_address_is_copied_for_the_masters(server_binary, tmp_path):
+    with person_with(server_binary, tmp_path) as person:
+        (master, replica), account = person.topology.servers, person.topology.accounts.replication
+        bound = f"'{account.user}'@'192.0.2.12'"
+        master.execute(
+            f"RENAME USER '{account.user}'@'%' TO {bound}", f"ALTER USER {bound} WITH MAX_USER_CONNECTIONS 7"
+        )
+        assert "admits only 192.0.2.12" in person.run("--dry-run").stdout
+
+        person.complete()
+
+        with connect(replica, account) as session, session.cursor() as cursor:
+            cursor.execute("SHOW GRANTS")
+            assert "REPLICATION SLAVE" in str(cursor.fetchall())
+        rows = replica.query(
+            f"SELECT Host, max_user_connections FROM mysql.user WHERE User = '{account.user}'"
+        )
+        assert {tuple(row.values()) for row in rows} == {("192.0.2.12", 7), (master.host, 7)}
+        assert "admits only" not in person.run("--dry-run").stdout
