@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 
 from tests.integration.deployment.containers import docker, documented_blocks
@@ -113,15 +114,14 @@ class Month:
         assert self.show().returncode and self.master() != "db1"
         docker("start", "db1")
         self.type("orchestray -c ack-cluster-recoveries -a shop -r 'power cut'")
-        if self.site.flavour == "mariadb":  # the wiki has a MyISAM table, so `show` advises to compare it
+        if self.site.flavour == "mariadb":  # the wiki has a MyISAM table, so `show` advises a rebuild
             self.await_finding("UnverifiedTables", 120)
-            wait_until(
-                lambda: (
-                    len({Host(name).sql("CHECKSUM TABLE wiki.searchindex") for name in self.servers}) == 1
-                ),
-                30,
+            advised = re.search(
+                "`(orchestray -c rebuild .+?)`", self.desk.sh("orchestray show shop", check=False).stdout
             )
-            self.type(f"orchestray -c untag -i db1.{DOMAIN}:3306 -t unverified-tables")
+            self.type(f"{advised[1]} --wait")
+            checksum = "CHECKSUM TABLE wiki.searchindex"
+            wait_until(lambda: len({Host(name).sql(checksum) for name in self.servers}) == 1, 30)
         self.assert_well(120)
 
     def cut_off_the_proxy(self):
