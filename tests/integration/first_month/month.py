@@ -120,8 +120,10 @@ class Month:
                 "`(orchestray -c rebuild .+?)`", self.desk.sh("orchestray show shop", check=False).stdout
             )
             self.type(f"{advised[1]} --wait")
+            self.site.app.sh("systemctl kill --signal STOP editor")  # checksums need an idle table
             checksum = "CHECKSUM TABLE wiki.searchindex"
             wait_until(lambda: len({Host(name).sql(checksum) for name in self.servers}) == 1, 30)
+            self.site.app.sh("systemctl kill --signal CONT editor")
         self.assert_well(120)
 
     def cut_off_the_proxy(self):
