@@ -12,6 +12,7 @@ The receiving node authenticates and authorizes the caller. The leader trusts th
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 import structlog
@@ -52,7 +53,7 @@ _CHECK_SECONDS = 0.8
 """The timeout for ``routed-leader-check``. Clients wait only one second for the response."""
 ELECTION_SECONDS = 5.0
 """An upper bound on the duration of an election, including a lease-based election."""
-_POLL_SECONDS = 0.05
+_POLL_SECONDS, _RETRY_SECONDS = 0.05, 0.2
 
 _log = structlog.get_logger(__name__)
 
@@ -74,7 +75,7 @@ def _leader(node: Node, acting: LeaderInfo, prefix: str) -> Target:
     return Target(node=acting.node, uri=acting.uri.rstrip("/"), prefix=prefix, tls=tls)
 
 
-async def wait_for_leadership(node: Node) -> bool:
+async def _wait_for_leadership(node: Node) -> bool:
     """Return whether this node is the leader. Waits a few seconds for a pending election, as at startup."""
     deadline = boottime() + ELECTION_SECONDS
     while not node.status().is_leader:
@@ -86,17 +87,30 @@ async def wait_for_leadership(node: Node) -> bool:
     return True
 
 
-async def forward_change(request: Request, node: Node, prefix: str) -> Response:
-    """Forward the request to the leader and return the leader's response. Raises NodeError."""
+async def run_on_leader(
+    request: Request, node: Node, prefix: str, run_here: Callable[[Request], Awaitable[Response]]
+) -> Response:
+    """Run the request here or forward it, waiting out a change of leader. Raises NodeError."""
+    body, deadline = await read_body(request.receive, request.headers), boottime() + ELECTION_SECONDS
     caller: Caller = request.state.caller
-    acting = node.acting()
-    if caller.front:
-        raise NotLeaderError(
-            f"Unauthorized: {caller.front} forwarded this to {acting.me}, which is not the leader either, "
-            f"nothing was done; the leader is {acting.node or 'not elected yet'}"
-        )
-    target = _leader(node, acting, prefix)
-    body = await read_body(request.receive, request.headers)
+    while not await _wait_for_leadership(node):
+        acting = node.acting()
+        if caller.front:
+            raise NotLeaderError(
+                f"Unauthorized: {caller.front} forwarded this to {acting.me}, which is not the leader "
+                f"either, nothing was done; the leader is {acting.node or 'not elected yet'}"
+            )
+        target = _leader(node, acting, prefix)
+        try:
+            return await _forward_change(request, node, target, body)
+        except NotLeaderError:
+            if boottime() >= deadline:
+                raise
+        await asyncio.sleep(_RETRY_SECONDS)
+    return await run_here(Request(request.scope, _replay_body(body)))
+
+
+async def _forward_change(request: Request, node: Node, target: Target, body: bytes) -> Response:
     content_type = request.headers.get("content-type", "")
     change = _to_change(request, node, _raw_path(request.scope), body=body, content_type=content_type)
     reply = await _forward(node, target, change)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import time
 
+from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from api.access_tokens import COOKIE, cookie_for, is_revoked, parse_public_token
-from api.forwarding import forward_change, wait_for_leadership
+from api.forwarding import run_on_leader
 from api.routes.call import Call, ToCall, UnauthorizedError
 from api.routes.routing import read_router, route
 from services.registrations.callers import UseToken
@@ -32,12 +33,16 @@ async def log_in(call: ToCall) -> Response:
         )
     if await is_revoked(call.node.store, token):
         raise _token_error(call, "was revoked")
-    if not await wait_for_leadership(call.node):  # only the leader knows whether the token has been used
-        leader_reply = await forward_change(call.request, call.node, call.api.url_prefix)
-        if leader_reply.status_code != reply.status_code:
-            return leader_reply
-    elif not await call.node.register(UseToken(token_id=token.id, by=f"{token.owner} from {call.address}")):
-        raise _token_error(call, "has already been used")
+
+    async def use(_: Request) -> Response:
+        if not await call.node.register(UseToken(token_id=token.id, by=f"{token.owner} from {call.address}")):
+            raise _token_error(call, "has already been used")
+        return reply
+
+    # Only the leader knows whether the token has been used.
+    used = await run_on_leader(call.request, call.node, call.api.url_prefix, use)
+    if used.status_code != reply.status_code:
+        return used
     reply.set_cookie(
         COOKIE,
         cookie_for(key, public),

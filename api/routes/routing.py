@@ -16,7 +16,7 @@ from fastapi.routing import APIRoute
 from starlette.convertors import StringConvertor, register_url_convertor
 from starlette.responses import Response
 
-from api.forwarding import forward_change, wait_for_leadership
+from api.forwarding import run_on_leader
 from api.routes.call import Call, ToCall, TooManyChangesError, UnauthorizedError
 from api.routes.descriptions import DESCRIPTIONS, Description, Parameter, Reply
 from services.host.timeouts import wait_for
@@ -86,9 +86,7 @@ class _ForwardedRoute(APIRoute):
             if call.node.status().is_leader:
                 return await local_handler(request)
             await _authorize_change(call)
-            if await wait_for_leadership(call.node):
-                return await local_handler(request)
-            return await forward_change(request, call.node, call.api.url_prefix)
+            return await run_on_leader(request, call.node, call.api.url_prefix, local_handler)
 
         return handler
 

@@ -134,6 +134,14 @@ def _confirm_hosts(
     return is_extended
 
 
+def _is_outside(host: str, options: Options) -> bool:
+    """A master lists a replica whose host has died until a write to it fails, also once that is replaced."""
+    return host in (
+        *options.not_a_server,
+        *(InstanceKey.parse(text, 1).hostname for text in options.add_server),
+    )
+
+
 def _only_cluster(
     inventory: Inventory, typed: Sequence[InstanceKey], admin: Administrator, options: Options
 ) -> FoundCluster:
@@ -149,7 +157,7 @@ def _only_cluster(
                 f"{admin.user} lacks {server.lacking_privileges} on {server.key}: use an administrator with "
                 "all privileges"
             )
-        if not server.is_last_check_valid and server.key.hostname not in options.not_a_server:
+        if not server.is_last_check_valid and not _is_outside(server.key.hostname, options):
             why = server.last_check_error or "it did not answer"
             raise SetupError(f"{server.key} cannot be read ({why}): {_NEEDS_ALL}")
     if len(clusters) > 1:
@@ -170,7 +178,7 @@ def _refuse_unseen_replicas(found: FoundCluster, options: Options, settings: Set
     unseen = [
         row
         for row in found.unseen
-        if row.hostname not in options.not_a_server
+        if not _is_outside(row.hostname, options)
         and not (row.hostname and endpoint_matches(filters, InstanceKey(row.hostname, row.port)))
     ]
     if any(row.hostname for row in unseen) or len(unseen) > max(len(options.not_a_server), len(filters)):

@@ -154,7 +154,7 @@ class Month:
         self.site.install_server("db4")
         self.setup(f"--add-server db4.{DOMAIN}")
         self.assert_well()
-        assert Host("db4").sql("SELECT COUNT(*) > 0, @@read_only FROM wiki.page") == ((1, 1),)
+        assert Host("db4").sql("SELECT @@read_only FROM wiki.page LIMIT 1") == ((1,),)
         assert f"db4.{DOMAIN}:3306" in self.site.app.output("cat /etc/haproxy/haproxy.cfg")
 
     def add_cluster(self):

@@ -151,7 +151,7 @@ class Site:
         """As on Debian, a host's own name stands for a loopback address."""
 
         def boot(name):
-            known = ADDRESSES | {name: "127.0.1.1"}
+            known = ADDRESSES | {name: "127.0.1.1", "tester": "10.77.0.1"}  # or each login awaits the DNS
             names = (f"--add-host={one}{end}:{known[one]}" for one in known for end in (f".{DOMAIN}", ""))
             place = "--network=site", f"--ip={ADDRESSES[name]}", f"--hostname={name}", "--cap-add=NET_ADMIN"
             Machine(images[name], *self._mounts, *place, *names, name=name)

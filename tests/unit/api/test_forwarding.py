@@ -413,7 +413,18 @@ async def test_a_missing_reply_from_the_leader_is_reported_as_an_unknown_outcome
     assert slow.calls == [("forget", ALONE)]
 
 
-async def test_a_change_is_refused_if_the_presumed_leader_has_stepped_down(pair: NodePair) -> None:
+@pytest.mark.parametrize("elected", ["leader", "follower"])
+async def test_a_change_waits_for_the_successor_of_a_leader_that_has_stepped_down(pair, elected):
+    pair.leader.is_leader, successor = False, getattr(pair, elected)
+    asyncio.get_running_loop().call_later(0.3, setattr, successor, "is_leader", True)
+    async with pair.client() as http:
+        assert (await http.get(FORGET)).json()["Code"] == "OK"
+    assert ("forget", ALONE) in successor.calls
+    assert [*pair.leader.calls, *pair.follower.calls].count(("forget", ALONE)) == 1
+
+
+async def test_a_change_is_refused_if_the_presumed_leader_has_stepped_down(pair, monkeypatch):
+    monkeypatch.setattr("api.forwarding.ELECTION_SECONDS", 0.1)
     pair.leader.is_leader = False
     async with pair.client() as http:
         message = (await http.get(FORGET)).json()["Message"]
