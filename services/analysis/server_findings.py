@@ -243,15 +243,15 @@ def data_findings(server: Instance, master: Instance | None) -> Iterator[Finding
 
 def unverified_tables_finding(server: Instance, *, can_copy: bool) -> Finding:
     """``can_copy`` is False for a master, and for CLONE, which would leave these tables empty."""
-    key, options = server.key, "" if server.is_mariadb else "with --set-gtid-purged=OFF, "
+    key, options = server.key, "" if server.is_mariadb else "with --set-gtid-purged=OFF "
     reason = (
         f"{key} crashed as the master, and may have kept half a statement in non-transactional tables "
         f"({server.unverified_tables}), so their rows may differ from those of the other servers"
     )
     fix = Prose(
         "run CHECK TABLE there, and compare CHECKSUM TABLE … EXTENDED on all servers while those "
-        "tables are idle, or use pt-table-checksum; if one differs, stop its writes, dump it from "
-        f"another server {options}and load it on the master; then run ",
+        "tables are idle, or use pt-table-checksum; if one differs, stop its writes, dump it "
+        f"{options}from any server but {key}, and load it on the master; once all are equal, run ",
         Command("untag", key, f"-t {UNVERIFIED_TABLES}"),
     )
     if can_copy:

@@ -281,6 +281,8 @@ class _Setup:
             say("", "Left for you, in this order:")
             result.left = steps
         print_steps(result.left)
+        if result.changed and rollout.nodes.hosts and not result.left:
+            say(*remainder.closing_words(self._admin.user))
         if not stop and (offers := remainder.offers()):
             say("", "Still open, until you ask for the change:")
             print_steps(offers)

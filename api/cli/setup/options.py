@@ -6,7 +6,7 @@ import argparse
 import ipaddress
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from api.cli.client.endpoint import PACKAGED_CONFIG
@@ -51,6 +51,8 @@ class Options:
     restart_master: bool | None
     """It is None while that is unanswered."""
     json: bool
+    typed_password: str = field(default="", repr=False)
+    """The replication password, once it has been asked for."""
 
 
 def parse(words: Sequence[str]) -> Options:

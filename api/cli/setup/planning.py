@@ -100,7 +100,7 @@ def propose(
     refuse_harm(steps[:count], found.master, found.servers, ReplicaReader(admin, config.loaded().settings))
     proposal = Proposal(found, alias, account, plan, weak_spots, steps, count, unanswered=unanswered)
     unanswered += _ask_for_replicas(steps[:count], options, may_ask=may_ask)
-    if any(step.need is Need.REPLICATION_PASSWORD for step in steps[:count]):
+    if any(step.need is Need.REPLICATION_PASSWORD for step in (steps if options.via else steps[:count])):
         unanswered += _ask_for_password(proposal, admin, options, may_ask=may_ask)
     return proposal
 
@@ -189,11 +189,11 @@ def _ask_for_password(
     account = ReplicationAccount(proposal.found, admin)
     if options.replication_password_file is not None:
         password = _password_in(options.replication_password_file)
-    elif not (password := account.password_in_table() or account.stored_password()):
+    elif not (password := options.typed_password or account.password_in_table() or account.stored_password()):
         if not may_ask:
             yield f"--replication-password-file FILE, with the password of {account.user}"
             return
-        password = ask_secret(f"Password of the replication account {account.user}:")
+        password = options.typed_password = ask_secret(f"Password of the replication account {account.user}:")
     if account.is_wrong(password):
         raise SetupError(f"that is not the password of {account.user} on {proposal.found.master.key}")
     proposal.replication_password = password

@@ -17,6 +17,7 @@ from api.cli.setup.rollout import Rollout
 from api.cli.setup.site_keys import routed_aliases, writer_ports
 from services.config import Settings, changed_keys, needs_restart, settings_for
 from services.host.lookups import is_own_host
+from services.leadership.raft.from_settings import http_uri
 from services.model.plurals import name_list
 from services.model.topology.merging import has_lossless_settings
 from services.planning.setup import costs
@@ -57,6 +58,14 @@ class Remainder:
         if is_missing and not rollout.nodes.hosts:
             yield from rebuild_script_steps({"RebuildProcesses": ()}, proposal.plan.servers)
         yield from (step for step in proposal.steps if step.need is Need.PERSON_LATER)
+
+    def closing_words(self, administrator: str) -> Iterator[str]:
+        settings = self._settings
+        if settings.RaftEnabled and settings.AuthenticationMethod == "basic":
+            login = f"{settings.HTTPAuthUser}, with HTTPAuthPassword (see {self._config.secrets_path})"
+            page = f"{http_uri(settings)}{settings.URLPrefix}/"
+            yield f"Every node serves the web page, as at {page}. Log in as {login}."
+        yield f"The nodes do not use the servers' account {administrator}: drop it if it was only for setup."
 
     def _is_followed(self) -> bool:
         reply = self._rollout.nodes.read(f"v2/haproxy/servers?cluster={self._proposal.alias}")

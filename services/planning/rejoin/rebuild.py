@@ -166,10 +166,10 @@ def plan_rebuild(request: RebuildRequest, servers: Servers, rules: RejoinRules) 
 
 
 def _why_still_needed(target: Instance, shortage: Shortage, servers: Servers, rules: RejoinRules) -> str:
-    """Return why the master cannot spare a semi-sync replica. A policy may spare one that does not apply."""
+    """Return why the master cannot spare a semi-sync replica. A policy may spare one that needs repair."""
     if not rules.is_managed and _times_out(servers.server(shortage.master)):
         return ""
-    if not rules.is_managed or target.applier_state is not ThreadState.STOPPED:
+    if not rules.is_managed or not (target.applier_state is ThreadState.STOPPED or target.unverified_tables):
         return str(shortage)
     if rules.may_continue or shortage.replicas:
         return ""

@@ -87,6 +87,7 @@ class Month:
         for name in self.nodes:
             Host(name).sh(f"cd /packages && {install.partition('#')[0]} --yes", seconds=300)
         output = self.type(setup.replace("orc1,orc2,orc3", ",".join(self.nodes)).replace("app1,app2", "app1"))
+        assert "Password of the replication" not in output.partition("Carry out this plan")[2]
         assert "would take over" in output and f"db1.{DOMAIN}:3306 would take over" not in output
         self._move_the_wiki()
         for command in checks:
@@ -116,6 +117,7 @@ class Month:
         self.type("orchestray -c ack-cluster-recoveries -a shop -r 'power cut'")
         if self.site.flavour == "mariadb":  # the wiki has a MyISAM table, so `show` advises a rebuild
             self.await_finding("UnverifiedTables", 120)
+            self.await_finding("would take over", 60)  # it acknowledges again
             advised = re.search(
                 "`(orchestray -c rebuild .+?)`", self.desk.sh("orchestray show shop", check=False).stdout
             )
