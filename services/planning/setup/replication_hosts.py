@@ -9,7 +9,6 @@ from ipaddress import ip_address, ip_network
 from services.model.addresses import is_address
 from services.model.instance import Instance, ThreadState
 from services.model.plurals import name_list
-from services.mysql.literals import quoted_text
 from services.planning.setup.model import Action, Need, ServerSetup, SetupStep
 
 
@@ -32,7 +31,7 @@ def replication_host_steps(master: ServerSetup, replicas: Sequence[ServerSetup])
     addresses = missing_addresses(master, user, [master.instance])
     if not addresses:
         return []
-    name = f"{quoted_text(user)}@{quoted_text(addresses[0])}"
+    name = "'{}'@'{}'".format(user.replace("'", "''"), addresses[0])
     text = (
         f"the replication account {user} admits only {name_list(master.account_hosts[user])}, so this server "
         "could not rejoin after a failover: add its address, with the same password and requirements"
