@@ -112,7 +112,7 @@ class AccountChecks:
         if attempt is not None and not attempt.error and not account.password:
             self.passwordless.add(account.user)
         if attempt is None or attempt.error:
-            compare = "`orchestray setup --dry-run` compares its hosts with the servers"
+            compare = "`orchestray setup` compares its hosts with the servers"
             self.untested.add(
                 f"{label} was not checked on {source}: it cannot log in from this node ({compare})"
             )

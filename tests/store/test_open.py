@@ -113,9 +113,9 @@ async def test_a_path_without_the_required_permissions_is_refused() -> None:
         folder = Path(name)
         read_only = folder / "store.db"
         read_only.touch(mode=0o444)
-        folder.chmod(0o555)
         private = folder / "closed"
-        private.mkdir(mode=0o700)
+        private.mkdir(mode=0)
+        folder.chmod(0o555)
         with as_unprivileged_user():
             with pytest.raises(
                 StorePathError, match=f"{read_only} is not writable: check the write permissions"
