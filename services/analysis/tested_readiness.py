@@ -24,7 +24,7 @@ def untested_needs(master: Instance, replicas: Sequence[Instance], *, is_testing
     if not replicas or master.is_group_member:
         return
     if not is_testing:
-        yield "the replication login; a node tests it if failover and TestReplicationLogins are on"
+        yield "the replication login (a node tests it if failover and TestReplicationLogins are on)"
     elif (test := master.login_test) is None or test.master != master.key:
         yield "the replication login, whose test has not been completed yet"
     elif test.untested:

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from services.changes.environment import Environment
 from services.changes.steps.channel_settings import change_channel, read_channel
 from services.mysql.channels.replica_status import ReplicaStatus
+from services.mysql.errors import TLS_FAILED
 from services.mysql.literals import quoted_text
 from services.mysql.session import FencedSession
 from services.planning.plan import Step
 from services.planning.step_kinds import StepKind
 
-_TLS_ERROR = 2026
 _TRUST = ("SSL_CA", "SSL_CAPATH", "SSL_CRL", "SSL_CRLPATH")
 _UNSET = {
     **dict.fromkeys((*_TRUST, "SSL_CERT", "SSL_KEY", "SSL_CIPHER", "TLS_VERSION"), "''"),
@@ -31,7 +31,10 @@ async def retry_with_own_paths(
     """Restart a new channel whose copied paths have failed, with the server's own. Return whether it did."""
     template = env.state.channels.get(step.instance)
     is_new = step.kind in (StepKind.FOLLOW, StepKind.REJOIN)
-    if channel.io_errno != _TLS_ERROR or not is_new or template is None or template.account is None:
+    if channel.io_errno != TLS_FAILED or not is_new or template is None or template.account is None:
+        return False
+    fact = f"the channel of {session.key} trusts that server's own ssl_ca, because the copied paths failed"
+    if fact in env.state.side_effects:  # once only: older MariaDB does not show what was set
         return False
     (own,) = await session.read("SELECT " + ", ".join(f"@@global.{name} AS {name}" for name in _TRUST))
     paths = {name: quoted_text(own[name] or "") for name in _TRUST} | {"SSL_CERT": "''", "SSL_KEY": "''"}
@@ -39,11 +42,10 @@ async def retry_with_own_paths(
     now = (await read_channel(session)).connection_options
     if all(now.get(name, "''") == path for name, path in paths.items()):
         return False
-    if "SSL_CA" in now and paths["SSL_CA"] == paths["SSL_CAPATH"] == "''":
+    if now.keys() & {"SSL_CA", "SSL_CAPATH"} and paths["SSL_CA"] == paths["SSL_CAPATH"] == "''":
         return False  # it would no longer verify its source
     await session.act(session.dialect.stop_replica, step=str(step.number), timeout=env.timing.stop)
     await change_channel(step, session, paths, then=[session.dialect.start_replica])
-    fact = f"the channel of {session.key} trusts that server's own ssl_ca, because the copied paths failed"
     env.state.side_effects.append(fact)
     await env.journal.note(f"{fact}: {channel.io_error}")
     return True
